@@ -32,6 +32,7 @@ from tests.simple.fixture_index import FixtureIndex
 
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.invitation import Invitation
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient
 from dpip.features.team.membership import Membership
 from dpip.features.team.stored_rules import KeptRules, Teams
@@ -90,7 +91,10 @@ class Team:
         """Return an invitation for each member."""
         first = Invitation.parse(quietly(self.server.home, "invite"))
         with Databases(self.server.home) as databases:
-            tokens = [databases.private.add_token(f"m{n}", [], "", None) for n in range(count)]
+            tokens = [
+                PrivatePackages(databases.state).add_token(f"m{n}", [], "", None)
+                for n in range(count)
+            ]
         return [replace(first, token=secret) for _, secret in tokens]
 
     def add_real(self, count: int, index_url: str) -> None:

@@ -8,6 +8,7 @@ from tests.attacks.test_every_route import PATHS
 from tests.features.team.office import GOOD, Office, in_office
 
 from dpip.base.http.credentials import basic
+from dpip.features.private.packages import PrivatePackages
 
 
 def invalid_logins(token: str) -> list[str]:
@@ -39,7 +40,7 @@ async def test_an_invalid_login_is_refused_on_every_route(office: Office) -> Non
     # The client is a reader by its address at the second node only.
     for node, url in ((office.server, office.url), (near, await office.listen(near.application))):
         office.route("acme-*", "private", node)
-        _, token = node.stored.private.add_token("ci", None, "2026", None)
+        _, token = PrivatePackages(node.stored.state).add_token("ci", None, "2026", None)
         for login in (basic("__token__", token), f"Bearer {token}"):
             assert await ask("GET", f"{url}/simple/demo/", login) == (200, None)
         requests = [("GET", f"/simple/{name}/") for name in ("demo", "acme-tool", "unknown")]

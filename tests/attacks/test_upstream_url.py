@@ -17,13 +17,14 @@ from dpip.base.http.urls import may_hold_token, without_urls
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import this_process
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
+from dpip.compose import CompleteNode
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.peers.configuration import peer_config
 from dpip.features.peers.news.publisher import NewsPublisher
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient, TeamError
 from dpip.features.team.protocol import AskPage
-from dpip.node.lifecycle import Node
 from dpip.settings import Settings
 from koinode import Cache
 
@@ -50,7 +51,7 @@ class SecretIndex(FixtureIndex):
 class Callers:
     """A node whose upstream and route are a `SecretIndex`, and those who ask it."""
 
-    node: Node
+    node: CompleteNode
     url: str
 
     def __init__(self, office: Office) -> None:
@@ -62,7 +63,7 @@ class Callers:
         self.node = self.office.node("secret", index_url=self.index.url)
         self.url = await self.office.listen(self.node.application)
         self.office.route("acme-*", self.index.url, self.node)
-        _, token = self.node.stored.private.add_token("ci", None, "2026", None)
+        _, token = PrivatePackages(self.node.stored.state).add_token("ci", None, "2026", None)
         self.owner = {"authorization": f"Bearer {Owner(self.node.settings.home).token()}"}
         self.others = {
             "stranger": {"via": "proxy"},

@@ -12,6 +12,7 @@ import pytest
 from tests.simple.fixture_index import Archive, wheel
 
 from dpip.cli import main
+from dpip.features.private.packages import PrivatePackages
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
@@ -47,7 +48,9 @@ def test_gc_keeps_private_packages(
     with Databases(tmp_path) as databases:
         made = Distribution(UPLOADED.filename, "uploaded", "1.0", True, b"", None)
         size = len(UPLOADED.content)
-        databases.private.add_file(Upload(made, tmp_path, size, UPLOADED.sha256, "me"), NOW)
+        PrivatePackages(databases.state).add_file(
+            Upload(made, tmp_path, size, UPLOADED.sha256, "me"), NOW
+        )
     if taken_in:
         with opened(tmp_path) as archives:
             assert maintain(archives, 10**9).taken == 2

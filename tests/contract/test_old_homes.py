@@ -21,6 +21,7 @@ from tests.simple.fixture_index import wheel
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers
 from dpip.features.guard.store import RulingLog
+from dpip.features.private.packages import PrivatePackages
 from dpip.store.backup import restore
 from dpip.store.databases import Databases
 
@@ -37,8 +38,8 @@ def check_state(home: Path, facts: dict[str, str]) -> None:
         }
         assert databases.state.blocked_nodes() == [facts["blocked_node"]]
         assert [str(one.subject) for one in RulingLog(databases.state).entries()] == ["evil==1.0"]
-        assert databases.private.grant(facts["token"])
-        assert facts["private"] in databases.private.listed_hashes()
+        assert PrivatePackages(databases.state).grant(facts["token"])
+        assert facts["private"] in databases.state.listed_upload_hashes()
         assert databases.catalog.archive(facts["whole"])
 
 

@@ -30,7 +30,7 @@ from dpip.store.stores import locked_home
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 
-    from dpip.node.lifecycle import Node
+    from dpip.compose import CompleteNode
 
 _is_for_request = contextvars.ContextVar("started by a request", default=False)
 
@@ -60,7 +60,7 @@ class ManualSupervisor(Supervisor):
 class NodeThread:
     """Runs a node from its construction until `stop`. An error of the node fails the test."""
 
-    node: Node
+    node: CompleteNode
 
     def __init__(self, words: Sequence[str], environ: Mapping[str, str]) -> None:
         """`words` are the arguments of `dpip node`, and `environ` all variables of the node."""

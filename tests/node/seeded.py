@@ -23,7 +23,7 @@ from tests.waiting import until
 from dpip.cache.files.traffic import HOUR, MissReason, Traffic
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.node.lifecycle import TRAFFIC_MARK
+from dpip.node.core import TRAFFIC_MARK
 from dpip.store.catalog.catalog import Catalog
 
 MIRRORED = ("attrs", "cffi", "docutils", "idna", "markupsafe", "multidict", "platformdirs", "yarl")

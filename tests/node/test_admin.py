@@ -25,6 +25,7 @@ from dpip.client import changes, control
 from dpip.client.ipc import admin as client
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import home_lock
+from dpip.features.private.changes import add_token
 from dpip.store.databases import Databases
 from dpip.store.routing_table import routes_at
 
@@ -61,7 +62,7 @@ def test_only_the_admin_token_of_this_process_is_accepted(running: AnyNode) -> N
     owner, process = Owner(running.home), control.running(running.home)
     session = owner.redeem(owner.ticket())
     upload_token = changes.change(
-        running.home, changes.add_token, name="ci", projects=None, now="", expires=None
+        running.home, add_token, name="ci", projects=None, now="", expires=None
     )
     for headers, refusal in (
         ({}, 404),
@@ -100,9 +101,7 @@ def test_changes_are_in_force_when_the_command_returns(
 
 
 def test_a_change_without_a_node_is_applied_at_its_start(running: AnyNode) -> None:
-    token = changes.change(
-        running.home, changes.add_token, name="ci", projects=None, now="", expires=None
-    )
+    token = changes.change(running.home, add_token, name="ci", projects=None, now="", expires=None)
     ours = wheel("ours", "1.0")
     upload(running.url, token["secret"], ours)
     running.stop()

@@ -13,7 +13,7 @@ from tests.node.nodes import LocalNode, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.node.lifecycle import TRAFFIC_MARK
+from dpip.node.core import TRAFFIC_MARK
 
 pytestmark = pytest.mark.process
 LAMP = wheel("lamp", "1.0")
@@ -34,7 +34,7 @@ def test_a_node_is_idle_only_after_the_work_that_follows_an_answer(tmp_path: Pat
         done.append(True)
 
     with FixtureIndex() as index, node(tmp_path, "--index-url", index.url) as running:
-        running.node.downloader.after_storing(follow_up)
+        running.node.core.downloader.after_storing(follow_up)
         download(running, index)
         running.wait_until_idle()
         assert done

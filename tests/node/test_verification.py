@@ -19,6 +19,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.base.errors import UsageError
 from dpip.features.mirror import verification
 from dpip.features.mirror.check import verify as scan
+from dpip.features.private.packages import PrivatePackages
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
@@ -118,7 +119,7 @@ def test_archives_that_no_page_lists_are_extra(tmp_path: Path) -> None:
             put(tmp_path, uploaded)
             about = Distribution(uploaded.filename, "ours", "1.0", True, b"", None)
             upload = Upload(about, tmp_path, len(uploaded.content), uploaded.sha256, "me")
-            databases.private.add_file(upload, "2026-01-01T00:00:00Z")
+            PrivatePackages(databases.state).add_file(upload, "2026-01-01T00:00:00Z")
         code, found = verify(tmp_path)
     [difference] = found["findings"]
     assert (code, difference["kind"], difference["name"]) == (1, "extra", stray.filename)

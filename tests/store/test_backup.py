@@ -13,6 +13,7 @@ from tests.features.private.test_packages import NOW, upload
 from tests.systems import needs_symlinks
 
 from dpip.base.errors import OutputNotWritable
+from dpip.features.private.packages import PrivatePackages
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.store import DiskBlockstore
@@ -29,7 +30,7 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
         (home / name).parent.mkdir(parents=True, exist_ok=True)
         (home / name).write_bytes(b"not this")
     with Databases(home) as databases:
-        databases.private.add_file(upload(), NOW)
+        PrivatePackages(databases.state).add_file(upload(), NOW)
         copied = backup(home, tmp_path / "backup.tar")
     again = tmp_path / "again"
     assert restore(tmp_path / "backup.tar", again) == copied
@@ -44,7 +45,7 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
         "state.db",
     ]
     with Databases(again) as databases:
-        assert databases.private.projects() == ["tool"]
+        assert PrivatePackages(databases.state).projects() == ["tool"]
 
 
 def test_backup_is_consistent_during_writes(tmp_path: Path) -> None:

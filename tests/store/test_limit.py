@@ -13,6 +13,7 @@ from tests.ipfs.conformance.archive_store import put
 from tests.timeouts import patient
 
 from dpip.cache.files.files import Files
+from dpip.features.private.packages import PrivatePackages
 from dpip.ipfs.disk import size_limit
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.repository import ArrivingFile
@@ -92,7 +93,9 @@ def test_private_packages_are_never_deleted(
         for n, data in enumerate(wheels(2)):
             sha256 = store.add(put(store.files, data, name(n)).sha256).sha256
             if n == 0:
-                databases.private.add_file(_upload(tmp_path, sha256, data), "2026-01-01T00:00:00Z")
+                PrivatePackages(databases.state).add_file(
+                    _upload(tmp_path, sha256, data), "2026-01-01T00:00:00Z"
+                )
         later = store.store.clock() + 86400
         monkeypatch.setattr(store.store, "clock", lambda: later)
         assert maintain(store, 10**9, limit=limit_of(databases, 1)).removed == 1

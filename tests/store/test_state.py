@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from tests.features.private.test_packages import NOW, upload
 
+from dpip.features.private.packages import PrivatePackages
 from dpip.node import recovery
 from dpip.store.backup import backup
 from dpip.store.databases import Databases
@@ -28,7 +29,7 @@ def home(tmp_path: Path) -> Path:
 
 def test_uploads_come_before_routes(home: Path) -> None:
     with Databases(home) as databases:
-        databases.private.add_file(upload(), NOW)
+        PrivatePackages(databases.state).add_file(upload(), NOW)
         for name in ("tool", "ours"):
             databases.state.set_route(name, "upstream")
         sources = map(databases.routes().source_of, ("tool", "ours", "acme-app"))

@@ -26,6 +26,8 @@ class DpipError(Exception):
     default_hint: ClassVar[str] = ""
     # What a server answers. Without one, that is 500 for our side and 502 for theirs.
     http_status: ClassVar[int | None] = None
+    # A server shows URLs in errors only to its owner, because they may hold a token.
+    has_public_urls: ClassVar[bool] = False
 
     def __init__(
         self,

@@ -1,54 +1,97 @@
 """The package index of a node: the source of each project, and who is asked for its files.
 
-project  →  its source in the routing table: upstream, private, the URL of another index,
-            or team (the names of the team's node). `pages.py` has the pages of each.
-file     →  the index that its project is routed to, else a followed index or upstream,
-            depending on the scheme of its URL
+project  →  its source in the routing table: upstream, the URL of another index, or a
+            `NamedSource` such as the uploads. `pages.py` has the pages of each.
+file     →  the source of its project; for upstream, through each `UpstreamLayer`
 """
 
 from __future__ import annotations
 
-from dataclasses import replace
-from functools import partial
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.files.fetchers import FilesByProject
 from dpip.cache.files.restricted_files import PrivateFiles
-from dpip.features.published.followed import open_followed_indexes
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes
+from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.owner_files import ReaderFiles
 from dpip.store.routing_table import RoutingTable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
-    from dpip.features.published.followed import FollowedIndexes, Urls
-    from dpip.features.team.sources import TeamIndex
-    from dpip.ipfs.connections import Dial
-    from dpip.ipfs.unixfs.files import Extent
+    from dpip.cache.pages.freshness import FreshnessPolicy
+    from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.settings import Settings
     from dpip.store.stores import Stores
+
+StandInFiles = frozenset[tuple[str, str | None]]
+"""Name and SHA-256 of the files that may be served in the place of a host that is down."""
+
+
+@dataclass(frozen=True, slots=True)
+class NamedSource:
+    """A source that the routing table names by a word, such as "private" or "team"."""
+
+    name: str
+    pages: PageFetcher
+    policy: FreshnessPolicy
+    files: FileFetcher | None = None
+    """None if all its files are stored in the home."""
+    url: str = ""
+    """The URL, ending in `/simple/`, by which projects name it as an index; "" if there is none."""
+
+    def path_of(self, url: str) -> str | None:
+        """Return the path of a URL of this source, below `/simple/` or `/files/`."""
+        path = url.removeprefix(self.url.removesuffix("/simple/"))
+        return path if self.url and path.startswith(("/simple/", "/files/")) else None
+
+
+class UpstreamLayer:
+    """Changes what upstream offers, such as the rules of a mirror. This one changes nothing."""
+
+    @property
+    def is_active(self) -> bool:
+        """Whether it changes pages now. The node then answers tools in upstream's place."""
+        return False
+
+    @property
+    def hides_files(self) -> bool:
+        """Whether a tool must not get from the host what the layer has left out."""
+        return False
+
+    @property
+    def has_own_pages(self) -> bool:
+        """Whether it has pages that can be read without a network."""
+        return False
+
+    @property
+    def closed_since(self) -> float:
+        """Since when it has names that no other index may be asked for; 0 if it has none."""
+        return 0.0
+
+    def with_pages(self, pages: PageFetcher) -> PageFetcher:
+        """Return the pages of upstream, or of the layer below, as this one changes them."""
+        return pages
+
+    def with_files(self, files: FileFetcher) -> FileFetcher:
+        """Return the same for files."""
+        return files
+
+    async def has_closed(self, name: str) -> bool:
+        """Return whether no other index may be asked for a name. Raises UpstreamUnavailable."""
+        return False
+
+    async def stand_in_files(self, name: str) -> StandInFiles:
+        """Return the files of a project that the user has chosen for any index that is down."""
+        return frozenset()
 
 
 class Index:
     """The routing table of a node, and the clients for its sources."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        stored: Stores,
-        peer_urls: Urls,
-        *,
-        dial: Dial | None = None,
-        team: TeamIndex | None = None,
-    ) -> None:
-        """Raises UsageError for an invalid followed index.
-
-        Blocks of followed indexes may also come from peers, whose URLs `peer_urls` returns and
-        which `dial` connects to.
-        """
+    def __init__(self, settings: Settings, stored: Stores) -> None:
         self._settings = settings
         self._stored = stored
         self.upstream = ConfiguredIndex(
@@ -56,7 +99,6 @@ class Index:
         )
         self.is_restricted = self.upstream.sharing.is_restricted
         """Returns whether all packages are for readers only."""
-        self.team = team
         self.private_files = PrivateFiles(
             stored.catalog,
             stored.contents,
@@ -64,20 +106,11 @@ class Index:
             stored.owner_files,
             ReaderFiles(stored.home.root),
         )
-        self.private_files.add(stored.private.all_hashes())
-        self._open_following = partial(
-            open_followed_indexes,
-            blocks=self.private_files.blocks_for_indexes(stored.contents),
-            urls=peer_urls,
-            dial=dial,
-        )
-        self.following = self._open_following(settings)
-        self._followed_before: list[FollowedIndexes] = []
-        """They stay open, because downloads may still use them."""
-        self.closed_since = self.following.closed_since()
-        """Since when all closed indexes have been followed; 0 without any."""
+        self.private_files.add(stored.state.uploaded_hashes())
+        self.named_sources: dict[str, NamedSource] = {}
+        self.layers: Sequence[UpstreamLayer] = ()
         self._routed: dict[str, ConfiguredIndex] = {}
-        self.files = FilesByProject(self.following.with_files(self.upstream), self._index_of)
+        self.files = FilesByProject(self.upstream, self._files_of)
         self.routes = RoutingTable(stored.state, self._reroute)
 
     def check_network(self) -> None:
@@ -92,14 +125,6 @@ class Index:
         self.private_files.add_routes(routes)
         return routes
 
-    def follow(self, settings: Settings) -> None:
-        """Apply a changed setting `followed_indexes`. Raises UsageError for an invalid one."""
-        following = self._open_following(settings)
-        self._followed_before.append(self.following)
-        self.following, self.closed_since = following, following.closed_since()
-        self.files.default = following.with_files(self.upstream)
-        following.start_search()
-
     def is_private(self, name: str) -> bool:
         """Return whether a normalized name is private or routed to another index."""
         return self.routes().source_of(name) != DEFAULT_SOURCE
@@ -113,46 +138,39 @@ class Index:
         source = self.routes().source_of(name)
         if source != DEFAULT_SOURCE:
             return index_root(source) == index_url
-        return not await self.following.has_closed(name)
+        return not any([await layer.has_closed(name) for layer in self.layers])
 
-    def routed_index(self, url: str) -> ConfiguredIndex:
-        """Return the client for the index of a route."""
-        if url not in self._routed:
-            settings = replace(self._settings, index_url=url)
-            self._routed[url] = ConfiguredIndex(settings, is_route=True)
-        return self._routed[url]
-
-    @property
-    def is_mirror(self) -> bool:
-        """Whether the home has the rules of a mirror. They may come and go while the node runs."""
-        return self._stored.home.mirror_config.is_file()
+    def routed_index(self, source: str) -> ConfiguredIndex | None:
+        """Return the client for the index of a route; None if the source is no URL."""
+        if "://" not in source:
+            return None
+        if source not in self._routed:
+            settings = replace(self._settings, index_url=source)
+            self._routed[source] = ConfiguredIndex(settings, is_route=True)
+        return self._routed[source]
 
     @property
     def is_composed(self) -> bool:
-        """Whether followed indexes or the rules of a mirror change the pages of upstream."""
-        return bool(self.following.indexes) or self.is_mirror
+        """Whether any layer changes the pages of upstream."""
+        return any(layer.is_active for layer in self.layers)
+
+    @property
+    def closed_since(self) -> float:
+        """Since when all closed indexes have been in force; 0 without any."""
+        return max((layer.closed_since for layer in self.layers), default=0.0)
 
     def is_closed(self, name: str) -> bool:
         """Return whether the stored page of a project may come from a closed index."""
         urls = self._stored.catalog.file_urls(name).values() if self.closed_since else ()
         return any(url.startswith("ipfs://") for url in urls)
 
-    async def leaves(self, url: str) -> list[Extent]:
-        """Return the leaves of the CID of the file at a URL; none if the CID is unknown."""
-        return await self.following.leaves(url)
-
     async def aclose(self) -> None:
         """Close every connection."""
-        await self.upstream.aclose()
-        if self.team is not None:
-            await self.team.client.aclose()
-        for other in self._routed.values():
-            await other.aclose()
-        for following in (*self._followed_before, self.following):
-            await following.aclose()
+        for index in (self.upstream, *self._routed.values()):
+            await index.aclose()
 
-    def _index_of(self, project: str) -> ConfiguredIndex | TeamIndex | None:
+    def _files_of(self, project: str) -> FileFetcher | None:
         source = self.routes().source_of(project)
-        if source == TEAM:
-            return self.team
-        return None if source in {DEFAULT_SOURCE, PRIVATE} else self.routed_index(source)
+        if (named := self.named_sources.get(source)) is not None:
+            return named.files
+        return self.routed_index(source)

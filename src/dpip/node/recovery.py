@@ -13,16 +13,13 @@ from typing import TYPE_CHECKING
 from dpip.client.ipc.process import home_lock
 from dpip.home import Home, disk_errors
 from dpip.ipfs.database import rename_damaged, salvage
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
-from dpip.store.content_store import ipfs_errors, opened
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 from dpip.store.databases import Databases
-from dpip.store.rebuild import relist_uploads
 from dpip.store.state import TABLES, State, StateLost
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
     from pathlib import Path
-
-    from dpip.ipfs.disk.archive_store import StoredArchive
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,10 +32,11 @@ class Recovered:
     rulings: int
 
 
-def recover(home: Path) -> Recovered | None:
+def recover(home: Path, steps: Iterable[Callable[[Databases], None]]) -> Recovered | None:
     """Replace a lost or damaged `state.db`; return None, and change nothing, if it is intact.
 
-    The damaged file is renamed. Raises AlreadyRunning, HomeNotWritable and DiskFull.
+    `steps` restore what features keep in it. The damaged file is renamed.
+    Raises AlreadyRunning, HomeNotWritable and DiskFull.
     """
     paths = Home(home)
     with home_lock(home), disk_errors(home):
@@ -51,7 +49,9 @@ def recover(home: Path) -> Recovered | None:
             if damaged.exists():
                 with state.connection() as connection:
                     salvage(damaged, connection, TABLES)
-            _recover_from_catalog(databases)
+            _recover_routes(databases)
+            for step in steps:
+                step(databases)
             tables = ("uploads", "tokens", "routes", "rulings")
             counts = [state.read(f"SELECT count(*) FROM {table}")[0][0] for table in tables]
         paths.recovery_mark.unlink()
@@ -66,19 +66,11 @@ def _is_intact(home: Path) -> bool:
         return False
 
 
-def _recover_from_catalog(databases: Databases) -> None:
-    """Route each project to the source of its stored page, and list uploaded files again."""
+def _recover_routes(databases: Databases) -> None:
+    """Route each project to the source of its stored page."""
     catalog, routes = databases.catalog, databases.routes()
     query = "SELECT name, source FROM projects WHERE source NOT IN (?,?)"
     sources = dict(catalog.read(query, DEFAULT_SOURCE, TEAM))
     for name, source in sources.items():
         if routes.source_of(name) == DEFAULT_SOURCE:
             databases.state.set_route(name, source)
-    with opened(databases.home.root) as contents:
-
-        def find(sha256: str, filename: str) -> StoredArchive:
-            with ipfs_errors():
-                return contents.files.find(sha256, filename) or contents.open(sha256)
-
-        uploaded = [name for name, source in sources.items() if source == PRIVATE]
-        relist_uploads(databases.private, catalog, uploaded, find)

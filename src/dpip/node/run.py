@@ -8,13 +8,12 @@ import gc
 import logging
 import os
 import sys
+from functools import partial
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.system.processes import on_stop_request
 from dpip.client.ipc import process
-from dpip.compose import build
 from dpip.home import Home
 from dpip.node.http.server import serve
 from dpip.node.monitoring.logs import logging_to
@@ -32,11 +31,11 @@ TRIM_INTERVAL = 15.0
 """Seconds after which free memory is returned. glibc keeps over 100 MB after large downloads."""
 
 
-def run(settings: Settings, launch: Launch) -> int:
+def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], Node]) -> int:
     """Run the node of a home until it is asked to stop; return the exit code.
 
-    Prints one line, `ready URL`, on standard output when it answers. Raises AlreadyRunning,
-    PortTaken, HomeNotWritable, DiskFull.
+    `build` is the composition root. Prints one line, `ready URL`, on standard output when the node
+    answers. Raises AlreadyRunning, PortTaken, HomeNotWritable, DiskFull.
     """
     log_file = Home(settings.home).log
     # Other users may have access to the home, but not to what the node writes.
@@ -47,7 +46,7 @@ def run(settings: Settings, launch: Launch) -> int:
                 text = "%s is read-only: the node works on a copy in %s"
                 log.warning(text, settings.home, config.home, extra={"fault": "read-only-home"})
             with new_runner() as runner:
-                runner.run(_run_as_process(config, launch))
+                runner.run(_run_as_process(partial(build, config, launch)))
     finally:
         os.umask(before)
     return 0
@@ -63,10 +62,10 @@ def new_runner() -> asyncio.Runner:
     return asyncio.Runner(loop_factory=loop_factory)
 
 
-async def _run_as_process(settings: Settings, launch: Launch) -> None:
+async def _run_as_process(build: Callable[[], Node]) -> None:
     """Build and serve a node, with the steps that concern the whole process."""
     trim = use_one_heap()
-    node = build(settings, launch=launch)
+    node = build()
     # The collector need not visit modules and parts again and again.
     gc.freeze()
     on_stop_request(asyncio.get_running_loop(), node.stop.set)
@@ -90,7 +89,6 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
     with contextlib.ExitStack() as until_stopped:
 
         def ready(url: str) -> None:
-            node.set_port(urlsplit(url).port or settings.port)
             until_stopped.enter_context(process.node_record(settings.home, url))
             log.info("ready at %s", url)
             on_ready(url)

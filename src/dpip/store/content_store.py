@@ -262,7 +262,7 @@ def limit_of(databases: Databases, size: int) -> Limit:
     home, catalog = databases.home, databases.catalog
 
     def spared() -> set[str]:
-        found = databases.private.listed_hashes() | prefetched_hashes(catalog)
+        found = databases.state.listed_upload_hashes() | prefetched_hashes(catalog)
         if home.mirror_config.is_file():
             of_extra_indexes = OwnerFiles(home.root)
             stored = (archive.sha256 for archive in catalog.archives())

@@ -6,7 +6,6 @@ from contextlib import ExitStack, closing
 from functools import cached_property
 from typing import TYPE_CHECKING, Self
 
-from dpip.features.private.packages import PrivatePackages
 from dpip.home import Home
 from dpip.simple.routing import Routes
 from dpip.store.catalog.catalog import Catalog
@@ -27,7 +26,6 @@ class Databases:
         self.home = Home(home)
         self._opened = ExitStack()
         self.state = self._opened.enter_context(closing(State(home, recovering=recovering)))
-        self.private = PrivatePackages(self.state)
 
     def __enter__(self) -> Self:
         """Return the databases."""

@@ -8,19 +8,14 @@ import logging
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError
-from dpip.simple.archive_metadata import read_distribution
 from dpip.simple.filenames import project_from_filename
-from dpip.simple.json_codec import decode_project
 from dpip.simple.model import File, Project
-from dpip.simple.routing import PRIVATE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.soundness import hash_archive
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable
+    from collections.abc import Container
 
-    from dpip.features.private.packages import PrivatePackages
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.store.catalog.catalog import Catalog
 
@@ -48,32 +43,6 @@ def rebuild_catalog(
             lost[name].append(stored)
     for name, files in lost.items():
         _page_of_stored(catalog, name, files)
-    return found
-
-
-def relist_uploads(
-    private: PrivatePackages,
-    catalog: Catalog,
-    names: Iterable[str],
-    stored: Callable[[str, str], StoredArchive],
-) -> int:
-    """List uploads again from the catalog; return the number of files.
-
-    `stored` returns a file by SHA-256 and name.
-    """
-    found = 0
-    for name in names:
-        record, page = catalog.page_record(name), catalog.page(name)
-        if record is None or page is None or record.source != PRIVATE:
-            continue
-        for file in decode_project(page.json).files:
-            try:
-                with stored(file.sha256 or "", file.filename).as_file() as path:
-                    private.restore_file(file, read_distribution(path, file.filename))
-            except (DpipError, OSError) as error:
-                log.warning("cannot restore %s: %s", file.filename, error)
-            else:
-                found += 1
     return found
 
 

@@ -5,6 +5,9 @@ this database says which names are private, so an empty one never takes its plac
 beside it says that the home has one, and without a readable one nothing runs until the owner
 restores or recovers it.
 
+The file has one format, so its tables are all made here. Features have the queries on theirs. The
+core reads only what says which names and files are private, which must hold without them too.
+
 It has no write-ahead log. Writes are rare, and so each commit is in the one file, whose loss is
 noticed.
 """
@@ -161,21 +164,17 @@ class State:
         uploaded = self.read("SELECT DISTINCT project FROM uploads")
         return self.routes() | {name: PRIVATE for (name,) in uploaded}
 
+    def uploaded_hashes(self) -> set[str]:
+        """Return the SHA-256 of all files ever uploaded, including deleted ones."""
+        return {sha256 for (sha256,) in self.read("SELECT sha256 FROM uploads")}
+
+    def listed_upload_hashes(self) -> set[str]:
+        """Return the SHA-256 of all private files that are not deleted."""
+        return {sha256 for (sha256,) in self.read("SELECT sha256 FROM uploads WHERE NOT deleted")}
+
     def has_rulings(self) -> bool:
         """Return whether anything was ever blocked or allowed."""
         return bool(self.read("SELECT 1 FROM rulings LIMIT 1"))
-
-    def blocked_nodes(self) -> list[str]:
-        """Return the key hashes of the peers that the owner has removed."""
-        return [node for (node,) in self.read("SELECT node FROM blocked_nodes")]
-
-    def block_node(self, node: str) -> None:
-        """Store that a peer was removed."""
-        self.write("INSERT OR IGNORE INTO blocked_nodes VALUES (?)", node)
-
-    def unblock_node(self, node: str) -> None:
-        """Store that a peer was added again."""
-        self.write("DELETE FROM blocked_nodes WHERE node=?", node)
 
 
 @contextlib.contextmanager

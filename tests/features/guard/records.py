@@ -47,7 +47,7 @@ def path_of(archive: Archive) -> str:
 
 
 def wait_for_feeds(running: LocalNode) -> None:
-    until(lambda: running.node.guarding.policy.advisories.is_complete)
+    until(lambda: running.node.features.guard.policy.advisories.is_complete)
 
 
 def ask(url: str, **headers: str) -> tuple[int, bytes]:

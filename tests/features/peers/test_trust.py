@@ -109,7 +109,7 @@ def test_no_news_of_what_needed_a_login(tmp_path: Path) -> None:
         async with contextlib.aclosing(
             build(Settings(home=tmp_path, offline=True, timeouts=patient()))
         ) as node:
-            trust = node.koi_node._config.trust
+            trust = node.features.peers.koi_node._config.trust
             hidden = trust.hidden_from(STRANGER)
             assert not hidden(str(DEMO))
             node.index.upstream.sharing.note_login()

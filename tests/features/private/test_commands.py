@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from dpip.cli import main
+from dpip.features.private.packages import PrivatePackages
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
 from dpip.store.databases import Databases
@@ -61,7 +62,7 @@ def test_the_log_names_who_uploaded_yanked_and_deleted(
     with Databases(tmp_path) as databases:
         for name in ("tool", "other"):
             made = Distribution(f"{name}-1.tar.gz", name, "1", False, b"", None)
-            databases.private.add_file(
+            PrivatePackages(databases.state).add_file(
                 Upload(made, tmp_path, 1, name, "ci"), "2020-01-01T00:00:00Z"
             )
     for words in (["yank", "--reason", "leaks"], ["unyank"], ["delete"]):

@@ -27,6 +27,7 @@ from tests.systems import needs_symlinks
 
 from dpip.base.errors import UsageError
 from dpip.cli.main import main
+from dpip.compose import CompleteNode
 from dpip.features.private import importing as private_import
 from dpip.features.private.import_sources import open_source
 from dpip.features.private.importing import (
@@ -35,9 +36,8 @@ from dpip.features.private.importing import (
     ProjectResult,
     choose_projects,
 )
-from dpip.features.private.packages import ImportedFile
+from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.home import Home
-from dpip.node.lifecycle import Node
 from dpip.simple.page import PageRequest
 from dpip.store.content_store import PARTIAL_AGE, delete_partial_downloads
 
@@ -53,12 +53,16 @@ def old_index(office: Office) -> FixtureIndex:
     return index
 
 
-async def run_import(node: Node, place: str | Path, *patterns: str) -> dict[str, ProjectResult]:
-    loop, private = asyncio.get_running_loop(), node.stored.private
+async def run_import(
+    node: CompleteNode, place: str | Path, *patterns: str
+) -> dict[str, ProjectResult]:
+    loop, private = asyncio.get_running_loop(), PrivatePackages(node.stored.state)
     async with open_source(str(place), node.settings) as source:
 
         def accept(name: str, files: list[ImportedFile]) -> None:
-            accepting = node.pages.uploads.accept_project(name, files, source.name, "root")
+            accepting = node.features.private.uploads.accept_project(
+                name, files, source.name, "root"
+            )
             asyncio.run_coroutine_threadsafe(accepting, loop).result()
 
         def yank(filename: str, reason: str) -> None:
@@ -96,7 +100,7 @@ async def test_a_member_misses_no_release_while_a_project_moves(office: Office) 
     result = (await run_import(office.server, old.url))["acme-tool"]
     assert result.problems
     assert office.server.index.routes().source_of("acme-tool") == old.url
-    assert office.server.stored.private.projects() == []
+    assert PrivatePackages(office.server.stored.state).projects() == []
 
     before = old.count("/packages/")
     importing = asyncio.create_task(run_import(office.server, old.url))
@@ -116,7 +120,7 @@ async def test_a_member_misses_no_release_while_a_project_moves(office: Office) 
     for archive in (OLD, NEW, SOURCE):
         assert await bob.download(archive) == (200, archive.content)
     assert (await Member(office, office.server, office.url).download(NEW))[0] == 404, "no token"
-    assert "hunter2" not in repr(office.server.stored.private.log())
+    assert "hunter2" not in repr(PrivatePackages(office.server.stored.state).log())
 
 
 @in_office()
@@ -129,12 +133,12 @@ async def test_a_file_with_a_wrong_hash_stops_its_project_only(office: Office) -
     assert results["acme-tool"].problems == [
         f"{NEW.filename} does not have the sha256 that is listed"
     ]
-    assert office.server.stored.private.projects() == ["acme-lib"]
+    assert PrivatePackages(office.server.stored.state).projects() == ["acme-lib"]
 
 
 @in_office()
 async def test_a_second_import_adds_files_and_yanks_and_undoes_nothing(office: Office) -> None:
-    old, private = old_index(office), office.server.stored.private
+    old, private = old_index(office), PrivatePackages(office.server.stored.state)
     await run_import(office.server, old.url)
     private.yank(OLD.filename, None, "carol")
     private.delete(SOURCE.filename, "carol")
@@ -160,11 +164,11 @@ async def test_a_name_keeps_its_source_if_a_file_would_be_missing(office: Office
     assert f"{OLD.filename} would be missing" in results["acme-tool"].problems[0]
     assert "hunter2" not in results["acme-tool"].problems[0]
     assert "comes from upstream" in results["demo"].problems[0]
-    assert office.server.stored.private.projects() == []
+    assert PrivatePackages(office.server.stored.state).projects() == []
 
     office.route("demo", "private")
     await run_import(office.server, folder_with(office, OLD))
-    assert office.server.stored.private.projects() == ["acme-tool", "demo"]
+    assert PrivatePackages(office.server.stored.state).projects() == ["acme-tool", "demo"]
 
 
 @in_office()
@@ -206,7 +210,7 @@ async def test_half_a_copy_does_not_become_a_release(office: Office) -> None:
     folder = folder_with(office, replace(NEW, content=NEW.content[:-100]))
     [problem] = (await run_import(office.server, str(folder)))["acme-tool"].problems
     assert problem.endswith(f"{NEW.filename} is damaged; replace or remove it")
-    assert office.server.stored.private.projects() == []
+    assert PrivatePackages(office.server.stored.state).projects() == []
 
 
 @in_office()
@@ -231,7 +235,7 @@ async def test_a_link_in_a_folder_imports_no_other_file(office: Office) -> None:
     (folder / other.filename).symlink_to(".annex.whl")
     results = await run_import(office.server, folder)
     assert "is a link, but not to a package" in results["acme-tool"].problems[0]
-    assert office.server.stored.private.projects() == ["acme-lib"]
+    assert PrivatePackages(office.server.stored.state).projects() == ["acme-lib"]
 
 
 @in_office()

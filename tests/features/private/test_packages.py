@@ -19,7 +19,7 @@ NOW = "2026-01-01T00:00:00Z"
 @pytest.fixture
 def private(tmp_path: Path) -> Iterator[PrivatePackages]:
     with Databases(tmp_path) as databases:
-        yield databases.private
+        yield PrivatePackages(databases.state)
 
 
 def upload(filename: str = "tool-1-py3-none-any.whl", content: bytes = b"1") -> Upload:
@@ -65,7 +65,7 @@ def test_upload_is_listed_after_reopening(private: PrivatePackages, tmp_path: Pa
     assert private.add_file(upload(), NOW)
     assert not private.add_file(upload(), NOW), "the same upload again is accepted, but not new"
     with Databases(tmp_path) as again:
-        page = again.private.project("tool")
+        page = PrivatePackages(again.state).project("tool")
     assert page is not None
     (file,) = page.files
     assert (file.filename, file.requires_python, file.upload_time) == (

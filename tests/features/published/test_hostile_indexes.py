@@ -17,6 +17,7 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.cli.main import main
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import tree
 from dpip.features.published.indexes import Subscription
 from dpip.ipfs.blockstore import Block
@@ -108,4 +109,4 @@ async def test_a_snapshot_does_not_take_over_a_name_of_the_team(office: Office) 
     member = await office.member("laptop")
     assert await member.problem() is None
     await imported(office, [], [THEIRS], code=2)
-    assert member.node.stored.private.projects() == []
+    assert PrivatePackages(member.node.stored.state).projects() == []

@@ -18,6 +18,7 @@ from tests.timeouts import patient
 
 from dpip import settings
 from dpip.cli import main
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.snapshot import (
     FILE_LIST,
@@ -90,7 +91,7 @@ def state() -> object:
             sorted(archives.store.multihashes()),
             list(Pins(archives.store)),
             list(databases.catalog.archives()),
-            databases.private.projects(),
+            PrivatePackages(databases.state).projects(),
         )
 
 

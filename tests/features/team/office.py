@@ -20,11 +20,11 @@ from tests.timeouts import patient
 
 from dpip.base.invitation import Invitation
 from dpip.cli.main import main
-from dpip.compose import build
+from dpip.compose import CompleteNode, build
 from dpip.features.guard.rules import Action, Ruling, Subject
 from dpip.features.guard.store import RulingLog
+from dpip.features.private.packages import PrivatePackages
 from dpip.node.http.server import serve
-from dpip.node.lifecycle import Node
 from dpip.settings import Settings
 from koinode.signing import key_id
 
@@ -35,7 +35,7 @@ JSON = {"accept": "application/vnd.pypi.simple.v1+json"}
 class Office(contextlib.AsyncExitStack):
     """`front` answers at the address of the team's node; `seen` are the requests that came."""
 
-    server: Node
+    server: CompleteNode
     url: str
     front: Any
 
@@ -68,7 +68,7 @@ class Office(contextlib.AsyncExitStack):
         self.callback(stop.set)
         return await url
 
-    def node(self, name: str, **settings: Any) -> Node:
+    def node(self, name: str, **settings: Any) -> CompleteNode:
         (self.folder / name).mkdir(exist_ok=True)
         settings.setdefault("index_url", self.index.url)
         settings.setdefault("timeouts", patient())
@@ -76,28 +76,32 @@ class Office(contextlib.AsyncExitStack):
         self.push_async_callback(node.aclose)
         return node
 
-    async def node_with_key(self, name: str, **settings: Any) -> Node:
+    async def node_with_key(self, name: str, **settings: Any) -> CompleteNode:
         node = self.node(name, private_readers=(), **settings)
-        node.supervisor.start("peers", lambda: node._join_network(self.url))
-        await node.koi_node.key()
+        node.supervisor.start("peers", lambda: node.features.peers.join_network(self.url))
+        await node.features.peers.koi_node.key()
         return node
 
     async def invite(self, expires: str | None = None) -> Invitation:
-        _, secret = self.server.stored.private.add_token("alice", [], "2026", expires)
-        return Invitation(self.url, key_id((await self.server.koi_node.key()).public_text), secret)
+        _, secret = PrivatePackages(self.server.stored.state).add_token(
+            "alice", [], "2026", expires
+        )
+        return Invitation(
+            self.url, key_id((await self.server.features.peers.koi_node.key()).public_text), secret
+        )
 
     async def member(self, name: str = "alice", **settings: Any) -> Member:
         """Start a member that has not asked for anything yet."""
         node = self.node(name, **{"team": (await self.invite()).text} | settings)
         return Member(self, node, await self.listen(node.application))
 
-    async def rule(self, action: Action, subject: str, node: Node | None = None) -> None:
+    async def rule(self, action: Action, subject: str, node: CompleteNode | None = None) -> None:
         node, until = node or self.server, time.time() + 3600 if action is Action.ALLOW else None
         ruling = Ruling(action, Subject.parse(subject), "steals tokens", "root", time.time(), until)
         RulingLog(node.stored.state).add(ruling)
-        await node.guarding.reload()
+        await node.features.guard.rules.reload()
 
-    def route(self, pattern: str, source: str, node: Node | None = None) -> None:
+    def route(self, pattern: str, source: str, node: CompleteNode | None = None) -> None:
         node = node or self.server
         node.stored.state.set_route(pattern, source)
         node.index.routes.reload()
@@ -113,19 +117,19 @@ class Office(contextlib.AsyncExitStack):
 
 
 class Member:
-    def __init__(self, office: Office, node: Node, url: str) -> None:
+    def __init__(self, office: Office, node: CompleteNode, url: str) -> None:
         self.office, self.node, self.url = office, node, url
 
     async def problem(self) -> str | None:
         """Ask for the rules, as a command does; return the slug of what went wrong."""
-        assert self.node.membership is not None
-        found = (await self.node.membership.status())["problem"]
+        assert self.node.features.team.membership is not None
+        found = (await self.node.features.team.membership.status())["problem"]
         return str(found["error"]) if found else None
 
     def sleep(self) -> None:
         """Let an hour pass in which the monotonic clock stands still."""
-        assert self.node.index.team is not None
-        self.node.index.team.client._clock_offset -= 3600
+        assert self.node.features.team.index is not None
+        self.node.features.team.index.client._clock_offset -= 3600
 
     async def get(self, path: str) -> tuple[int, bytes]:
         async with self.office.session.get(self.url + path, headers=JSON) as response:

@@ -48,7 +48,7 @@ def answer_with(office: Office, respond: Any) -> None:
 @in_office()
 async def test_forged_rules_are_refused(office: Office) -> None:
     alice, stranger = await member_with_a_block(office), PrivateKey.generate()
-    real = await office.server.koi_node.key()
+    real = await office.server.features.peers.koi_node.key()
 
     async def with_own_key(request: bytes) -> bytes:
         return protocol.sign(request, NO_RULES, stranger)
@@ -94,7 +94,10 @@ async def test_a_replayed_answer_does_not_pass_for_a_current_one(office: Office)
 
 @in_office()
 async def test_older_rules_never_replace_newer_ones(office: Office) -> None:
-    alice, real = await member_with_a_block(office), await office.server.koi_node.key()
+    alice, real = (
+        await member_with_a_block(office),
+        await office.server.features.peers.koi_node.key(),
+    )
 
     async def restored_from_a_backup(request: bytes) -> bytes:
         return protocol.sign(request, msgspec.structs.replace(NO_RULES, serial=1), real)
@@ -169,10 +172,10 @@ async def test_an_answer_has_a_size_limit(office: Office) -> None:
             await asyncio.sleep(0)
 
     office.front = oversized
-    assert alice.node.membership is not None
+    assert alice.node.features.team.membership is not None
     # The second question is for the key, whose answer is small.
     for limit in ("100,000", "4,096"):
-        problem = (await alice.node.membership.status())["problem"]
+        problem = (await alice.node.features.team.membership.status())["problem"]
         assert problem["message"].endswith(f"is larger than {limit} bytes")
     await assert_still_blocked(alice, "not-the-team")
 

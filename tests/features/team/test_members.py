@@ -17,7 +17,7 @@ from tests.waiting import until_async
 
 from dpip.compose import build
 from dpip.features.guard.rules import Action, Subject
-from dpip.features.private.packages import ImportedFile
+from dpip.features.private.packages import ImportedFile, PrivatePackages
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
@@ -77,9 +77,9 @@ async def test_members_nearby_share_public_files(office: Office) -> None:
     alice = await office.member("alice", cluster="127.0.0.1", peer_port=0)
     bob = await office.member("bob", cluster=alice.url, peer_port=0)
     for member in (alice, bob):
-        member.node.supervisor.start("peer discovery", member.node.peer_port.run)
-        await member.node.peers.wait_ready()
-    await until_async(bob.node.peers.table.usable)
+        member.node.supervisor.start("peer discovery", member.node.features.peers.port.run)
+        await member.node.features.peers.network.wait_ready()
+    await until_async(bob.node.features.peers.network.table.usable)
     for member in (alice, bob):
         await member.versions("demo")
         assert await member.download(GOOD) == (200, GOOD.content)
@@ -206,13 +206,13 @@ async def test_who_has_covers_members_and_names_those_that_are_away(office: Offi
     alice, bob = await office.member(), await office.member("bob")
     await alice.versions("demo")
     await alice.download(BAD)
-    members = office.server.guarding.members
+    members = office.server.features.team.members
     [of_alice] = members._seen
     await bob.problem()
     [of_bob] = members._seen.keys() - {of_alice}
     members._seen[of_bob] -= 3600
 
-    asking = asyncio.create_task(office.server.guarding.who_has(Subject("demo", "1.1")))
+    asking = asyncio.create_task(office.server.features.team.who_has("demo==1.1"))
     while not asking.done():
         assert await alice.problem() is None
     found = asking.result()
@@ -225,11 +225,11 @@ async def test_who_has_covers_members_and_names_those_that_are_away(office: Offi
 async def test_a_member_that_is_away_is_still_missed_after_a_restart(office: Office) -> None:
     (office.folder / "other").mkdir()
     async with aclosing(build(Settings(home=office.folder / "other", offline=True))) as first:
-        first.guarding.members.wanted_from("alice, laptop")
-        first.guarding.members.wanted_from("bob, sold long ago")
-        first.guarding.members._seen["alice, laptop"] -= 3600
-        first.guarding.members._seen["bob, sold long ago"] -= 31 * 86400
-    answers = await office.node("other").guarding.members.who_has("demo")
+        first.features.team.members.wanted_from("alice, laptop")
+        first.features.team.members.wanted_from("bob, sold long ago")
+        first.features.team.members._seen["alice, laptop"] -= 3600
+        first.features.team.members._seen["bob, sold long ago"] -= 31 * 86400
+    answers = await office.node("other").features.team.members.who_has("demo")
     assert list(answers) == ["alice, laptop"]
     assert str(answers["alice, laptop"]).startswith("last seen ")
 
@@ -241,7 +241,7 @@ async def test_the_name_of_the_team_wins_over_an_earlier_upload(office: Office) 
         path = office.folder / archive.filename
         path.write_bytes(archive.content)
         file = ImportedFile(str(path), archive.filename, archive.sha256, None, None, None)
-        await node.pages.uploads.accept_project("acme-tool", [file], "", "")
+        await node.features.private.uploads.accept_project("acme-tool", [file], "", "")
     code, output = await dpip(office, "alice", "join", "--no-setup", (await office.invite()).text)
     assert (code, "warning: acme-tool: these come from the team" in output) == (0, True), output
     assert "sees this machine's name and address" in output
@@ -249,9 +249,9 @@ async def test_the_name_of_the_team_wins_over_an_earlier_upload(office: Office) 
 
     alice = await office.member()
     assert await alice.versions("acme-tool") == ["1.0"]
-    await alice.node.pages.refresh_uploads()
+    await alice.node.features.private.reload()
     with pytest.raises(UploadForbidden, match="only from the team's node"):
-        await alice.node.pages.uploads.accept_project("acme-tool", [], "", "")
+        await alice.node.features.private.uploads.accept_project("acme-tool", [], "", "")
     office.go_away()
     await alice.problem()
     status, body = await alice.get("/simple/acme-tool/")
@@ -270,7 +270,7 @@ async def test_an_unknown_age_is_said(office: Office) -> None:
     office.index.switches.upload_times = False
     await alice.versions("demo")
     assert await alice.download(GOOD) == (200, GOOD.content)
-    guarding = alice.node.guarding
+    guarding = alice.node.features.guard
     assert [notice.kind for _, _, notice in guarding.guard.warnings] == ["age-unknown"]
     alarms = (await guarding.status())["alarms"]
     assert [(alarm.kind, alarm.project) for alarm in alarms] == [("age-unknown", "demo")]
@@ -291,21 +291,21 @@ async def test_the_cooldown_of_the_team_holds_with_its_exceptions(office: Office
 
 @in_office(osv_feeds=("feed.json",))
 async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Office) -> None:
-    office.server.guarding.policy.feeds_tried.set()
+    office.server.features.guard.policy.feeds_tried.set()
     alice, home = await office.member(), office.server.settings.home
     await alice.versions("demo")
     for archive in (GOOD, BAD):
         await alice.download(archive)
     for node in (office.server, alice.node):
-        assert (await node.guarding.status())["alarms"] == []
+        assert (await node.features.guard.status())["alarms"] == []
 
     (home / "feed.json").write_text(json.dumps(record("MAL-2026-1", "demo", "1.1")))
     (home / "config.toml").write_text('osv_feeds = ["feed.json"]')
     await asyncio.to_thread(command, home, "rules", "osv", "update")
-    await office.server.guarding.reload()
+    await office.server.features.guard.rules.reload()
     assert await alice.problem() is None
     for node in (office.server, alice.node):
-        [alarm] = (await node.guarding.status())["alarms"]
+        [alarm] = (await node.features.guard.status())["alarms"]
         assert (alarm.kind, alarm.version) == ("malware-served", "1.1")
         assert alarm.message.endswith("already downloaded by 127.0.0.1")
     assert b'dpip_guard_alarms{kind="malware-served"} 1.0' in (await alice.get("/metrics"))[1]
@@ -324,7 +324,7 @@ async def test_a_revoked_invitation_has_a_status_that_uv_neither_retries_nor_hid
     assert await alice.versions("acme-tool") == ["1.0"]
     home = office.server.settings.home
     for token in await asyncio.to_thread(command, home, "private", "token", "list", "--json"):
-        office.server.stored.private.drop_token(token["id"])
+        PrivatePackages(office.server.stored.state).drop_token(token["id"])
     assert await alice.problem() == "invitation-refused"
     for url in (
         f"{alice.url}/simple/acme-lib/",
@@ -350,7 +350,7 @@ async def test_no_file_vanishes_because_a_member_leaves(office: Office) -> None:
 
     assert await alice.versions("acme-tool") == ["99.0"]
     assert (await alice.get("/simple/acme-lib/"))[0] == 404
-    guard = alice.node.guarding.guard
+    guard = alice.node.features.guard.guard
     assert guard.notices("acme-tool") == guard.notices("acme-lib") == []
     assert guard.about_file(TOOL.sha256, TOOL.filename) is None
 

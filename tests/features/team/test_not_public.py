@@ -16,22 +16,23 @@ from dpip.base.errors import DiskFull
 from dpip.base.system.files import is_private
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.main import main
+from dpip.compose import CompleteNode
 from dpip.features.peers.access import PeerAccess
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.published.commands.index import snapshot
 from dpip.features.published.kubo import _PublicContent
 from dpip.features.resolve import inputs as resolve_input
-from dpip.node.lifecycle import Node
 from dpip.settings import Settings
 from dpip.simple.page import Freshness, PageRequest
 
 
-async def ways_out(office: Office, node: Node, archive: Archive) -> set[str]:
+async def ways_out(office: Office, node: CompleteNode, archive: Archive) -> set[str]:
     """Return who gets a stored archive from a node that has no readers."""
     stored, found = node.stored, set()
     stranger = Member(office, node, await office.listen(node.application))
     if (await stranger.download(archive))[0] == 200:
         found.add("client")
-    peers = PeerAccess(stored, node.index, node.guarding.guard.check)
+    peers = PeerAccess(stored, node.index, node.features.guard.guard.check)
     if await peers.shares_file(archive.sha256, archive.filename):
         found.add("peer")
     root = stored.contents.add(archive.sha256).root
@@ -78,7 +79,9 @@ async def test_files_stay_private_when_their_route_is_removed(office: Office) ->
 @in_office()
 async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> None:
     with (
-        patch.object(office.server.stored.private, "add_project", side_effect=DiskFull("full")),
+        patch.object(
+            PrivatePackages(office.server.stored.state), "add_project", side_effect=DiskFull("full")
+        ),
         pytest.raises(DiskFull),
     ):
         await run_import(office.server, folder_with(office, NEW, SOURCE))

@@ -16,6 +16,7 @@ from tests.waiting import until_async
 from dpip.base.errors import UsageError
 from dpip.cli.main import main
 from dpip.features.guard.rules import Action, Subject
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient
 from dpip.features.team.protocol import AskRules, AwaitNews, RulesAnswer, TokenRefused, index_id
 from dpip.features.team.stored_rules import Teams
@@ -31,7 +32,7 @@ def test_a_token_may_upload_a_prefix_or_nothing(tmp_path: Path) -> None:
     command(tmp_path, "private", "token", "add", "reader", "--read-only")
     assert "reader  read-only\n" in command(tmp_path, "private", "token", "list")
     with Databases(tmp_path) as databases:
-        grant = databases.private.grant(prefix)
+        grant = PrivatePackages(databases.state).grant(prefix)
     assert grant is not None
     assert list(map(grant.covers, ["Corp.A", "corporate", "tomli"])) == [True, False, False]
     assert main(["private", "token", "add", "x", "--project", "a*b", "--home", str(tmp_path)]) == 2
@@ -84,7 +85,7 @@ async def test_a_trusted_proxy_names_the_client(office: Office) -> None:
         url = f"{office.url}/files/{archive.sha256}/{archive.filename}"
         async with office.session.get(url, headers={"x-forwarded-for": forwarded}) as response:
             assert await response.read() == archive.content
-    copies = await office.server.guarding.holdings(Subject("demo"))
+    copies = await office.server.features.guard.holdings(Subject("demo"))
     clients = {copy.release: copy.where for copy in copies if copy.kind == "downloaded"}
     assert clients == {"demo==1.0": "192.0.2.9", "demo==1.1": "127.0.0.1"}
 
@@ -118,16 +119,16 @@ def test_an_exception_of_the_team_makes_no_own_name_public() -> None:
 async def test_an_idle_member_hears_of_changes_without_waiting_for_an_interval(
     office: Office,
 ) -> None:
-    alice, members = (await office.member()).node, office.server.guarding.members
-    assert alice.membership is not None
+    alice, members = (await office.member()).node, office.server.features.team.members
+    assert alice.features.team.membership is not None
     with (
         patch("dpip.features.team.membership.INTERVAL", 3600),
         patch("dpip.features.team.members.HOLD", 3600),
     ):
-        alice.supervisor.start("rules", alice.membership.follow)
+        alice.supervisor.start("rules", alice.features.team.membership.follow)
         await until_async(lambda: members.waiting)
         await office.rule(Action.BLOCK, "demo==1.1")
-        await until_async(lambda: alice.guarding.policy.rulings and members.waiting)
+        await until_async(lambda: alice.features.guard.policy.rulings and members.waiting)
         office.route("acme-*", "private")
         await until_async(lambda: alice.index.is_private("acme-tool") and members.waiting)
         assert list((await members.who_has("demo")).values()) == [[]]
@@ -138,7 +139,7 @@ async def test_an_idle_member_hears_of_changes_without_waiting_for_an_interval(
 
 @in_office()
 async def test_a_token_that_is_revoked_while_it_waits_gets_no_rules(office: Office) -> None:
-    invitation, members = await office.invite(), office.server.guarding.members
+    invitation, members = await office.invite(), office.server.features.team.members
     async with aclosing(
         TeamClient(invitation, Settings(home=office.folder, timeouts=patient()))
     ) as client:
@@ -155,7 +156,7 @@ async def test_a_token_that_is_revoked_while_it_waits_gets_no_rules(office: Offi
 
 @in_office()
 async def test_only_so_many_members_may_wait(office: Office) -> None:
-    invitation, members = await office.invite(), office.server.guarding.members
+    invitation, members = await office.invite(), office.server.features.team.members
     async with aclosing(
         TeamClient(invitation, Settings(home=office.folder, timeouts=patient()))
     ) as client:

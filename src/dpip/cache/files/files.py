@@ -81,7 +81,7 @@ class Files:
         share_metadata: ShareMetadata = lambda _, download: download(),
     ) -> None:
         """`share_metadata` gets a metadata file from peers, or calls its second argument for it."""
-        self._share_metadata = share_metadata
+        self.share_metadata = share_metadata
         self._archives = archives
         self._catalog = catalog
         self._downloader = downloader
@@ -347,7 +347,7 @@ class Files:
             return sent if sent and _is_of(sent, record.metadata_sha256) else None
 
         is_own = record.index_url == OWN_INDEX
-        return await (self._share_metadata(record, download) if is_own else download()) or sent
+        return await (self.share_metadata(record, download) if is_own else download()) or sent
 
     async def _own_metadata(self, key: str, filename: str) -> bytes:
         stored = self._catalog.metadata(key)
@@ -501,7 +501,7 @@ class Files:
             return await self._fetch_sidecar(record) if is_offered else None
 
         is_own = record.index_url == OWN_INDEX
-        body = await (self._share_metadata(record, download) if is_own else download())
+        body = await (self.share_metadata(record, download) if is_own else download())
         if body is not None:
             return body
         if self._offline:

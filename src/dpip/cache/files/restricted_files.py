@@ -140,7 +140,7 @@ class PrivateFiles:
             OwnerFiles(home),
             ReaderFiles(home),
         )
-        files.add(databases.private.all_hashes())
+        files.add(databases.state.uploaded_hashes())
         files.add_routes(routes)
         return files
 

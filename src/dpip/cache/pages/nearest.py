@@ -11,7 +11,7 @@ from dpip.simple.client.index_client import Fetched, decoded, received
 from dpip.simple.repository import UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Sequence
 
     from dpip.cache.configured import ConfiguredIndex
     from dpip.simple.client.index_client import PageExchange
@@ -48,15 +48,15 @@ class AskIndex(Protocol):
 class NearestPages:
     """The PageFetcher of upstream."""
 
-    def __init__(self, index: ConfiguredIndex, peers: PagePeers, team: PageCopies | None) -> None:
+    def __init__(self, index: ConfiguredIndex) -> None:
         self._index = index
-        self._peers = peers
-        self._team = team
+        self.copies: Sequence[PageCopies] = ()
+        self.peers: PagePeers | None = None
 
     async def prepare(self) -> None:
         """Wait for the URL of upstream, and for the first peers."""
         await self._index.prepare()
-        await self._peers.if_connected()
+        await self._exchange()
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page, or that it has not changed."""
@@ -72,14 +72,14 @@ class NearestPages:
         self, ask: AskIndex, name: str, known: Validators | None, *, takes_copy: bool
     ) -> Fetched:
         """Return the team's copy of a page, which is not decoded, or else what `ask` returns."""
-        copy = await self._copy_of_team(name, known) if takes_copy else None
+        copy = await self._nearer_copy(name, known) if takes_copy else None
         if copy is not None and not copy.stale:
             # The team's node reaches upstream, and has its files too.
             self._index.health.note_answer()
             return copy
         try:
             with self._index.repeating(Probe(name, lambda index: index.fetch(name))):
-                return await ask(name, known, await self._peers.if_connected())
+                return await ask(name, known, await self._exchange())
         except UpstreamUnavailable:
             # A stale copy is only better than no answer at all.
             if copy is None:
@@ -88,20 +88,25 @@ class NearestPages:
 
     async def has_peers(self) -> bool:
         """Return whether there are peers, or any are expected."""
-        return await self._peers.if_connected() is not None
+        return await self._exchange() is not None
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list."""
         return self._index.projects()
 
-    async def _copy_of_team(self, name: str, known: Validators | None) -> Fetched | None:
-        if self._team is None:
+    async def _exchange(self) -> PageExchange | None:
+        return await self.peers.if_connected() if self.peers else None
+
+    async def _nearer_copy(self, name: str, known: Validators | None) -> Fetched | None:
+        if not self.copies:
             return None
         identity = self._index.identity()
         if identity is None or identity.authorization or identity.client_certificate:
             # With a login, an index may show more.
             return None
-        copy = await self._team.copy_of(self._index.root, name, known)
+        copy = None
+        for holder in self.copies:
+            copy = copy or await holder.copy_of(self._index.root, name, known)
         if copy is None or (copy.is_stale and copy.status == 304):
             return None
         if copy.has_login:

@@ -33,10 +33,9 @@ from dpip.features.guard.rules import (
     short_line,
     version_of,
 )
-from dpip.features.guard.store import RulingLog
-from dpip.features.guard.team_rules import TeamRules, decode_rules
+from dpip.features.guard.store import RulingLog, team_rules, team_serial
+from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.news.trust import key_hash
-from dpip.features.team.stored_rules import Teams
 from dpip.settings import parse_duration
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
@@ -68,7 +67,7 @@ class GuardPolicy:
         self.log = RulingLog(state)
         self.advisories = Advisories(settings.home, settings.osv_feeds)
         self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
-        self._teams, self.team_serial = Teams(state), 0
+        self._stored, self.team_serial = state, 0
         self.team = TeamRules()
         self.rulings: list[Ruling] = []
         self.blocks: list[Ruling] = []
@@ -114,12 +113,12 @@ class GuardPolicy:
         with self._reloading:
             self.advisories.reload()
             position = self.log.position()
-            serial = kept.serial if (kept := self._teams.kept()) else 0
+            serial = team_serial(self._stored)
             state = (position, self.advisories.version, self.locked, serial)
             if state == self._state:
                 return
             if serial != self.team_serial:
-                self.team, self.team_serial = decode_rules(self._teams.rules() or b"{}"), serial
+                self.team, self.team_serial = team_rules(self._stored), serial
             own = [r for r in self.log.latest() if key_hash(r.issuer) in self._issuers]
             self._use([*own, *map(_from_team, self.team.rulings)])
             for ruling in self.log.entries(self._position):

@@ -49,6 +49,8 @@ class PackageBlocked(DpipError):
     """The file is blocked as malicious (HTTP 403; 410 at the IPFS gateway)."""
 
     slug = "blocked"
+    # The reason for a block is written for everybody, and may link to an advisory.
+    has_public_urls = True
     http_status = 403
 
 
@@ -67,6 +69,10 @@ class NoticeKind(enum.StrEnum):
     MALWARE_SERVED = "malware-served"
     AGE_UNKNOWN = "age-unknown"
     VANISHED = "vanished"
+
+
+WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
+"""The kinds of notices that say why a file is not served."""
 
 
 class Notice(msgspec.Struct, frozen=True):

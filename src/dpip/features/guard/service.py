@@ -10,7 +10,6 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
-import msgspec
 from prometheus_client.core import GaugeMetricFamily
 
 from dpip.base.cache_directory import state
@@ -18,32 +17,27 @@ from dpip.base.errors import DpipError
 from dpip.base.system.processes import start_time
 from dpip.features.guard.advisories import NoOsvData
 from dpip.features.guard.alarms import ALARMS
+from dpip.features.guard.catalogs import Guards
 from dpip.features.guard.feeds import local_place
 from dpip.features.guard.news import VerdictNews
-from dpip.features.guard.policy import ClientActivity
-from dpip.features.guard.rules import NoticeKind, Subject
+from dpip.features.guard.pages import WithheldFiles
+from dpip.features.guard.policy import ClientActivity, Guard, GuardPolicy
+from dpip.features.guard.release_rules import GuardRules
+from dpip.features.guard.rules import WITHHELD, Subject
 from dpip.features.guard.serving import BlockedContent
 from dpip.features.guard.watch import Holding, Watch
-from dpip.features.team.members import SAVE_INTERVAL, Members
+from dpip.node.monitoring.refusals import Explainer, Refusal
+from dpip.node.service import Service
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.routing import TEAM
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Iterator
 
     from prometheus_client import Metric
 
-    from dpip.features.guard.catalogs import Guards
-    from dpip.features.guard.rules import Notice
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
-    from dpip.node.supervisor import Supervisor
-    from dpip.settings import Settings
-    from dpip.store.stores import Stores
-    from koinode import NodeInterface
+    from dpip.features.peers.koi_node import KoiConnection
+    from dpip.node.core import NodeCore
 
-WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
-"""The kinds of notices that say why a file is not served."""
 INTERVAL = 2.0
 MAX_DELAY = 10
 """Seconds by which alarms wait for a pause between requests."""
@@ -53,33 +47,33 @@ LOCK_AGE = 3600.0
 """Seconds after which the lock files of a command no longer count."""
 
 
-class Guarding:
-    """The guard of a node's own index. `node` returns the KOI node once it runs."""
+class GuardService(Service, Explainer):
+    """The guard of a node. `koi` has the KOI node, by which blocks reach other nodes."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        stored: Stores,
-        index: Index,
-        guards: Guards,
-        pages: Pages,
-        *,
-        node: Callable[[], NodeInterface | None],
-        stop: asyncio.Event,
-    ) -> None:
-        self._pages = pages
+    def __init__(self, core: NodeCore, koi: KoiConnection) -> None:
+        settings, stored, index = core.settings, core.stored, core.index
+        self._pages = core.pages
         self._settings = settings
         self._index = index
-        self._node = node
+        self._supervisor = core.supervisor
+        self._koi = koi
         self._reviewing, self._publishing = asyncio.Lock(), asyncio.Lock()
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
         """By process ID and start time of a command: since when it has locked which hashes."""
         self._downloaded: set[str] = set()
-        self.guards, self.guard, self.policy = guards, guards.main, guards.main.policy
-        self.content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
+        self.policy = GuardPolicy(settings, stored.state)
+        self.guard = Guard(
+            self.policy,
+            stored.catalog,
+            lambda name: index.routes().source_of(name),
+            lambda: index.upstream.url,
+        )
+        self.guards = Guards(self.guard)
         self.news = VerdictNews(self.policy, self.is_private)
         self.watch = Watch(self.guards, settings)
-        self.members = Members(stored.catalog, stop)
+        self.page_filter = WithheldFiles(self.guards)
+        content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
+        self.rules = GuardRules(self.guards, content, on_reload=self._publish)
 
     def is_private(self, subject: Subject) -> bool:
         """Return whether a subject is a private project or file. Blocks."""
@@ -88,16 +82,19 @@ class Guarding:
         name = subject.name
         return self._index.is_private(name) or self.guards.is_only_on_extra_index(name)
 
-    def start(self, supervisor: Supervisor) -> None:
+    def start(self, url: str) -> None:
         """Start the background tasks."""
+        supervisor = self._supervisor
         supervisor.start("guard: rules", self._maintain, every=INTERVAL)
         supervisor.start("guard: alarms", self._watch, every=INTERVAL)
-        supervisor.start("guard: members", self.members.save, every=SAVE_INTERVAL)
         if self._settings.osv_feeds:
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
 
-    def close(self) -> None:
+    async def aclose(self) -> None:
         """Save the last activity and close the databases."""
+        await asyncio.to_thread(self._close)
+
+    def _close(self) -> None:
         activity = self.guard.activity
         if activity.requests or activity.downloads:
             with contextlib.suppress(DpipError):
@@ -109,11 +106,6 @@ class Guarding:
         """Exempt the files in the lock files of a command from the cooldown while it runs."""
         self._locked[pid, start_time(pid)] = time.monotonic(), frozenset(hashes)
         await self._update_locked()
-
-    async def reload(self) -> None:
-        """Apply changed rulings and feeds, and publish new blocks."""
-        await asyncio.to_thread(self.policy.reload)
-        await self._publish()
 
     async def _maintain(self) -> None:
         """Forget commands that were killed, and publish blocks once the network is joined."""
@@ -132,7 +124,7 @@ class Guarding:
 
     async def _publish(self) -> None:
         async with self._publishing:
-            if self.policy.rulings and (node := self._node()) is not None:
+            if self.policy.rulings and (node := self._koi.node) is not None:
                 await asyncio.to_thread(self.news.publish, node)
 
     async def review(self) -> None:
@@ -148,27 +140,6 @@ class Guarding:
         """Return the copies that this node knows of."""
         await self.review()
         return await asyncio.to_thread(self.watch.who_has, subject)
-
-    async def holdings_for_team(self, subject: Subject) -> list[Holding]:
-        """Return the copies that the team may know of: not those of this home's own names."""
-        is_of_team = subject.name and self.guard.source_of(subject.name) == TEAM
-        if not is_of_team and await asyncio.to_thread(self.is_private, subject):
-            return []
-        return await self.holdings(subject)
-
-    async def who_has(self, subject: Subject) -> dict[str, Any]:
-        """Return the copies here and at the members of this node's team, and who was silent."""
-        of_members = await self.members.who_has(str(subject))
-        answers = {f"member {name}": answer for name, answer in of_members.items()}
-        silent = {who: answer for who, answer in answers.items() if isinstance(answer, str)}
-        answers = {"": await self.holdings(subject), **dict(sorted(answers.items()))}
-        copies = [
-            {**msgspec.structs.asdict(holding), "url": who}
-            for who, answer in answers.items()
-            if not isinstance(answer, str)
-            for holding in answer
-        ]
-        return {"copies": copies, "answered": len(answers) - len(silent), "unanswered": silent}
 
     async def status(self) -> dict[str, Any]:
         """Return the cooldown in seconds, the number of blocks, and the alarms."""
@@ -188,7 +159,7 @@ class Guarding:
             await self.review()
         return await asyncio.to_thread(self.watch.explain, subject)
 
-    def withheld(self, names: Iterable[str]) -> Notice | None:
+    def left_out(self, names: list[str]) -> Refusal | None:
         """Return why releases are withheld, for the first of these projects that has any."""
         for name in names:
             for guard in self.guards.all(name):
@@ -196,11 +167,14 @@ class Guarding:
                 if found:
                     newest, *others = reversed(found.values())
                     message = "; ".join(notice.message for notice in (*others[:2], newest))
-                    return msgspec.structs.replace(newest, message=message)
+                    return Refusal(newest.project, newest.kind, message, newest.hint)
         return None
 
-    def collect(self) -> Iterator[Metric]:
-        """Yield the metrics. They have no project names, because everybody can read them."""
+    async def metrics(self) -> list[Metric]:
+        """Return the numbers of blocks and alarms."""
+        return await asyncio.to_thread(lambda: list(self._collect()))
+
+    def _collect(self) -> Iterator[Metric]:
         text = "Blocks by the owner and by trusted nodes."
         yield GaugeMetricFamily("dpip_guard_blocks", text, len(self.policy.blocks))
         text = "Alarms of the last 30 days; see `dpip status`."
@@ -267,7 +241,7 @@ class Guarding:
             if child.returncode is None:
                 child.kill()
                 await child.wait()
-        await self.reload()
+        await self.rules.reload()
         if child.returncode:
             message = errors.decode(errors="replace").partition("\nhint: ")[0]
             raise NoOsvData(message.removeprefix("error: ")[-500:])

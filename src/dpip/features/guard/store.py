@@ -16,6 +16,7 @@ import msgspec
 
 from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.rules import Action, Notice, Ruling
+from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.home import Home, prepare
 from dpip.ipfs.database import DatabaseFormat
 from dpip.store.sqlite import handle_sqlite_error, open_database
@@ -23,7 +24,9 @@ from dpip.store.sqlite import handle_sqlite_error, open_database
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
+    from typing import Any
 
+    from dpip.store.databases import Databases
     from dpip.store.state import State
 
 _HISTORY = """
@@ -168,3 +171,20 @@ class GuardHistory:
                     yield connection
             except sqlite3.Error as error:
                 raise handle_sqlite_error(error, self._path) from None
+
+
+def add_ruling(databases: Databases, ruling: dict[str, Any]) -> None:
+    """Store a block, its end, or an exception from the cooldown. See `client/changes.py`."""
+    RulingLog(databases.state).add(msgspec.convert(ruling, Ruling))
+
+
+def team_serial(state: State) -> int:
+    """Return the serial of the rules that this home has from its team; 0 if it has none."""
+    rows = state.read("SELECT serial FROM teams WHERE is_joined")
+    return int(rows[0][0]) if rows else 0
+
+
+def team_rules(state: State) -> TeamRules:
+    """Return the rules that this home has from its team. `team/stored_rules.py` writes them."""
+    rows = state.read("SELECT rules FROM teams WHERE is_joined")
+    return decode_rules(bytes(rows[0][0])) if rows else TeamRules()

@@ -16,13 +16,9 @@ from dpip.features.mirror.sync.sync import Sync, SyncLimits
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from dpip.cache.files.downloads import Downloader
-    from dpip.cache.files.files import Files
-    from dpip.cache.files.traffic import Traffic
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
-    from dpip.settings import Settings
-    from dpip.store.stores import Stores
+    from dpip.features.published.layer import FollowedLayer
+    from dpip.node.admin.application import Operations
+    from dpip.node.core import NodeCore
 
 REPORT_INTERVAL = 0.2
 
@@ -30,24 +26,17 @@ REPORT_INTERVAL = 0.2
 class NodeSync:
     """The operations of the admin API for `dpip mirror sync`."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        stored: Stores,
-        index: Index,
-        *,
-        pages: Pages,
-        downloader: Downloader,
-        files: Files,
-        traffic: Traffic,
-    ) -> None:
-        self._settings = settings
-        self._stored = stored
-        self._index = index
-        self._pages = pages
-        self._downloader = downloader
-        self._files = files
-        self._traffic = traffic
+    def __init__(self, core: NodeCore, followed: FollowedLayer) -> None:
+        self._settings = core.settings
+        self._stored = core.stored
+        self._index = core.index
+        self._pages = core.pages
+        self._downloader = core.downloader
+        self._files = core.files
+        self._traffic = core.traffic
+        self._followed = followed
+        self.questions: Operations = {"upstream": self.upstream}
+        self.changes: Operations = {"sync": self.sync}
 
     async def upstream(self) -> dict[str, Any]:
         """Return the node's settings `offline` and `index_url`, and what it takes from pip."""
@@ -65,9 +54,9 @@ class NodeSync:
         The command holds the lock of the sync, and has stored the dependencies of the projects.
         """
         traffic = self._traffic
-        if self._index.following.indexes:
+        if self._followed.is_active:
             # Otherwise the mirror would lag behind them until the node next looks for heads.
-            await self._index.following.refresh()
+            await self._followed.following.refresh()
         configured = await asyncio.to_thread(mirror.read, self._settings.home)
         work = self._build(configured, SyncLimits(workers, max_wait, recheck))
         files, saved = traffic.total["peer_files"], traffic.saved_by_deltas
@@ -87,9 +76,10 @@ class NodeSync:
 
     def _build(self, configured: mirror.ConfiguredMirror, limits: SyncLimits) -> Sync:
         catalog, upstream = self._stored.catalog, self._index.upstream
-        queue, pages = SyncQueue(catalog), self._pages.unfiltered()
+        # The sync applies the rules itself, so it asks for pages that they have not filtered.
+        queue, pages = SyncQueue(catalog), self._followed.with_pages(self._pages.nearest)
         scope = mirror.scope_of(configured, queue)
-        is_only_source = not self._index.following.indexes
+        is_only_source = not self._followed.is_active
         return Sync(
             upstream=pages,
             # Upstream's changelog does not cover followed indexes.

@@ -122,7 +122,7 @@ def _repair_block_index(home: Path) -> Iterator[FileFinding]:
 def _unlisted_archives(databases: Databases) -> Iterator[FileFinding]:
     """Yield the stored archives that no page lists or listed, except uploads and the owner's."""
     catalog = databases.catalog
-    ours = {*databases.private.listed_hashes(), *OwnerFiles(databases.home.root)}
+    ours = {*databases.state.listed_upload_hashes(), *OwnerFiles(databases.home.root)}
     for archive in catalog.archives():
         if archive.sha256 not in ours and not catalog.is_known(archive.sha256):
             why = "stored, but no page lists it"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
@@ -12,35 +11,28 @@ from dpip.features.peers.koi_node import PeerConfig
 from dpip.features.peers.news.index_heads import IndexHeads
 from dpip.features.peers.news.trust import BlockedNodes, Trust, key_hash
 from dpip.features.peers.operations import contact_url
-from dpip.features.published import ipfs_content
-from dpip.features.published.indexes import ipns_names
 from dpip.home import Home
 from dpip.ipfs.disk.archive_store import is_sha256
-from dpip.ipfs.names.keys import parse_name
 from dpip.simple.routing import DEFAULT_SOURCE
 from koinode import KoiError, KoiNetNode
 from koinode.network.address import endpoint
 from koinode.network.contact import Contact
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
-    from dpip.ipfs.cid import CID
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.store.state import State
 
 
-def peer_config(settings: Settings, index: Index, state: State) -> PeerConfig:
+def peer_config(settings: Settings, index: Index, state: State, heads: IndexHeads) -> PeerConfig:
     """Return the peer configuration. Projects with other sources are not shared with peers.
 
     Raises UsageError for an invalid setting.
     """
     check_settings(settings)
     blocked = BlockedNodes(state)
-    heads = IndexHeads(
-        ipfs_content.records(settings), lambda: head_names(index.following.settings), time.time_ns
-    )
     table = index.routes().patterns()
     excluded = {f"{name} {source}" for name, source in table.items()}
     if index.is_restricted():
@@ -96,12 +88,3 @@ def _contact(text: str) -> None:
 def _key(text: str) -> None:
     if not is_sha256(key_hash(text)):
         raise ValueError(f"{text[:200]!r} is neither the RID of a node nor the hash at its end")
-
-
-def head_names(settings: Settings) -> Iterator[CID]:
-    """Yield the IPNS names of the indexes that a home publishes or follows."""
-    names = Home(settings.home).published_names()
-    if settings.followed_indexes:
-        names += ipns_names(settings.followed_indexes)
-    for name in dict.fromkeys(names):
-        yield parse_name(name)

@@ -291,16 +291,6 @@ class PrivatePackages:
         """Return the name of the token that each file was uploaded with, by file name."""
         return dict(self._state.read("SELECT filename, owner FROM uploads"))
 
-    def listed_hashes(self) -> set[str]:
-        """Return the SHA-256 of all private files that are not deleted."""
-        return {
-            sha256 for (sha256,) in self._state.read("SELECT sha256 FROM uploads WHERE NOT deleted")
-        }
-
-    def all_hashes(self) -> set[str]:
-        """Return the SHA-256 of all files ever uploaded, including deleted ones."""
-        return {sha256 for (sha256,) in self._state.read("SELECT sha256 FROM uploads")}
-
     def has_file(self, sha256: str) -> bool:
         """Return whether a file with this SHA-256 was ever uploaded."""
         return bool(self._state.read("SELECT 1 FROM uploads WHERE sha256=? LIMIT 1", sha256))

@@ -18,26 +18,26 @@ from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 
 if TYPE_CHECKING:
-    from dpip.node.index import Index
+    from collections.abc import Sequence
+
+    from dpip.features.published.subscribed import PublishedIndex
+    from dpip.node.index import StandInFiles
     from dpip.node.pages import Pages
     from dpip.simple.model import Project
 
 
-SnapshotFiles = frozenset[tuple[str, str | None]]
-"""Name and SHA-256 of the files with which snapshots stand in for a host."""
-
-
-async def stand_in_files(index: Index, own: Pages, name: str) -> SnapshotFiles:
-    """Return the files that snapshots have of a project.
+async def stand_in_files(
+    indexes: Sequence[PublishedIndex], source: str, own: Pages, name: str
+) -> StandInFiles:
+    """Return the files that snapshots have of a project, whose name has a `source`.
 
     The private packages of a snapshot are among the uploads, so these count, too.
     """
-    source = index.routes().source_of(name)
     pages: list[Project | None] = []
     if source == PRIVATE:
         with contextlib.suppress(DpipError):
             pages.append(await (await own.of_source(PRIVATE).get(PageRequest(name))).decode())
-    for followed in index.following.indexes if source == DEFAULT_SOURCE else ():
+    for followed in indexes if source == DEFAULT_SOURCE else ():
         with contextlib.suppress(DpipError):
             # The publisher of an index with a name could add the list, and any project.
             if followed.label == str(root := followed.root()):

@@ -14,6 +14,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_urls
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.guard.team_rules import TeamRules, encode_rules
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.team import protocol
 from dpip.features.team.protocol import (
     Answer,
@@ -42,12 +43,10 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.features.guard.service import Guarding
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
-    from dpip.settings import Settings
+    from dpip.features.guard.service import GuardService
+    from dpip.features.team.members import Members
+    from dpip.node.core import NodeCore
     from dpip.simple.routing import Routes
-    from dpip.store.stores import Stores
     from koinode.signing import PrivateKey
 
 _STALE = {"warning": '110 - "Response is Stale"'}
@@ -58,19 +57,18 @@ class TeamServer:
 
     def __init__(
         self,
-        settings: Settings,
-        stored: Stores,
-        index: Index,
-        guarding: Guarding,
-        *,
-        pages: Pages,
+        core: NodeCore,
+        guard: GuardService,
+        members: Members,
         key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
-        self._settings = settings
-        self._stored = stored
-        self._index = index
-        self._guarding = guarding
-        self._pages = pages
+        self._settings = core.settings
+        self._stored = core.stored
+        self._index = core.index
+        self._pages = core.pages
+        self._tokens = PrivatePackages(core.stored.state)
+        self._guard = guard
+        self._members = members
         self._key = key
         self._max_waiting = raise_file_limit(Limits().connections) // 2
         """Members that wait leave half of the connections to everybody else."""
@@ -100,11 +98,11 @@ class TeamServer:
         if isinstance(question, protocol.AskKey):
             return Nothing()
         secret = token_from_header(header(request, b"authorization") or "")
-        if (grant := self._stored.private.grant(secret) if secret else None) is None:
+        if (grant := self._tokens.grant(secret) if secret else None) is None:
             return TokenRefused()
         if isinstance(question, AskPage):
             return await self._page(question)
-        members, member = self._guarding.members, f"{grant.owner}, {short_line(question.machine)}"
+        members, member = self._members, f"{grant.owner}, {short_line(question.machine)}"
         if isinstance(question, protocol.CopiesReport):
             members.report(member, question.subject, question.copies)
             return Nothing()
@@ -116,7 +114,7 @@ class TeamServer:
             if rules.serial == question.known and version == self._version() and not wanted:
                 await members.await_change(self._version)
                 # The token may have been revoked in the meantime.
-                if secret is None or self._stored.private.grant(secret) is None:
+                if secret is None or self._tokens.grant(secret) is None:
                     return TokenRefused()
                 rules = await self._rules()
             return Nothing() if rules.serial == question.known else rules
@@ -169,10 +167,10 @@ class TeamServer:
         return PageAnswer(msgspec.structs.replace(stored, headers=headers, has_login=has_login))
 
     def _version(self) -> tuple[Routes, int]:
-        return self._index.routes(), self._guarding.policy.version
+        return self._index.routes(), self._guard.policy.version
 
     async def _rules(self) -> RulesAnswer:
-        await self._guarding.policy.wait_for_feeds()
+        await self._guard.policy.wait_for_feeds()
         await self._index.upstream.prepare()
         async with self._building:
             version = self._version()
@@ -181,7 +179,7 @@ class TeamServer:
             return self._built[1]
 
     def _build(self, routes: Routes) -> RulesAnswer:
-        guard, policy = self._guarding.guard, self._guarding.policy
+        guard, policy = self._guard.guard, self._guard.policy
         rulings = [
             # Members need not know the user name.
             msgspec.structs.replace(ruling, by="", issuer="")

@@ -86,11 +86,6 @@ class TeamIndex(FilesByUrl):
         del url
         return self.client.files()
 
-    def path_of(self, url: str) -> str | None:
-        """Return the path of a URL of the team's index, below `/simple/` or `/files/`."""
-        path = url.removeprefix(self.client.invitation.url)
-        return path if path.startswith(("/simple/", "/files/")) else None
-
 
 class TeamSource:
     """The BlobSource for public files. `is_private` says which projects have another source."""

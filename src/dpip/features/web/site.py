@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.cache.files.traffic import Traffic
-    from dpip.features.guard.service import Guarding
+    from dpip.features.guard.service import GuardService
     from dpip.features.peers.peer import PeerStatus
     from dpip.features.team.membership import Membership
     from dpip.features.web.visitors import Visitor
     from dpip.node.index import Index
     from dpip.node.maintenance.schedule import StoreUse
-    from dpip.node.monitoring.status import Readiness
+    from dpip.node.readiness import Readiness
     from dpip.settings import Settings
     from dpip.store.stores import Stores
 
@@ -31,7 +31,7 @@ class WebSite:
     stored: Stores
     index: Index
     readiness: Readiness
-    guarding: Guarding
+    guard: GuardService
     traffic: Traffic
     peers: Callable[[], list[PeerStatus]]
     identify: Callable[[Request], Visitor]

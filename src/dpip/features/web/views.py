@@ -83,7 +83,7 @@ class Views:
             team = site.membership.describe() if site.membership else None
             # The page must also open on a damaged home: it says what is wrong.
             with suppress(DpipError):
-                alarms = await self.run(site.guarding.watch.alarms)
+                alarms = await self.run(site.guard.watch.alarms)
             with suppress(DpipError):
                 await self._update_index(self._timeouts.web_search / 20)
                 recent = await self.run(self._search.recent, self._visible(visitor), 6)
@@ -137,7 +137,7 @@ class Views:
             self._readmes.render(release.readme, release.readme_type),
             self._update_index(self._timeouts.web_search / 5),
         )
-        notices = await self.run(self._site.guarding.guard.notices, name)
+        notices = await self.run(self._site.guard.guard.notices, name)
         needs = [need.name for need in release.needs]
         return "project", {
             "release": release,

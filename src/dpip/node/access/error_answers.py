@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.http.urls import without_urls
-from dpip.features.guard.rules import PackageBlocked
 from dpip.simple.repository import LoginRequired
 from dpip.simple.server.responses import NOT_CACHED, ErrorResponse, status_of
 
@@ -40,5 +39,4 @@ def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:
 
 
 def _has_urls(error: DpipError) -> bool:
-    # The reason for a block is written for everybody, and may link to an advisory.
-    return not isinstance(error, PackageBlocked) and "://" in error.message + error.hint
+    return not error.has_public_urls and "://" in error.message + error.hint

@@ -13,13 +13,12 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
-from dpip.features.team import protocol as team_protocol
 from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
 from dpip.simple.server.requests import header
 from dpip.simple.server.responses import checked_throughout
+from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -28,9 +27,9 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.client.ipc.owner import Owner
-    from dpip.features.guard.service import Guarding
     from dpip.ipfs.blockstore import Blockstore
     from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import PageSource
     from dpip.simple.repository import FileSource
     from dpip.simple.server.responses import Handler
@@ -80,6 +79,8 @@ class Route:
     """None if the handler decides."""
     access: Access
     build: Callable[[View], Endpoint]
+    refuses_logins: bool = False
+    """The handler itself answers a login that is not valid. The path must have no parameters."""
 
     @property
     def first_segment(self) -> str:
@@ -88,31 +89,29 @@ class Route:
 
 
 class Policy:
-    """Applies access rules. `with_remote` adds the blocks of an IPFS daemon to a store.
-
-    `require_rules` is awaited before packages are served, on a member of a team.
-    """
+    """Applies access rules. The keyword arguments are those of `Extensions`."""
 
     def __init__(
         self,
         access: PackageAccess,
-        guarding: Guarding,
         owner: Owner,
         pages: PageSource,
         files: FileSource,
         *,
-        with_remote: Callable[[Blockstore], Blockstore],
-        require_rules: Callable[[], Awaitable[None]] | None = None,
+        rules: ReleaseRules,
+        remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = (),
+        before_packages: Sequence[Callable[[], Awaitable[None]]] = (),
     ) -> None:
-        self._require_rules = require_rules
+        self._before_packages = before_packages
         self._access = access
-        self._guarding = guarding
+        self._rules = rules
         self._is_admin = partial(is_admin, owner)
         self.is_owner = partial(has_token, owner)
-        self._forget: list[Callable[[], None]] = []
 
         def guarded(blocks: Blockstore) -> Blockstore:
-            return GuardedBlockstore(with_remote(blocks), guarding.content)
+            for with_remote in remote_blocks:
+                blocks = with_remote(blocks)
+            return rules.guard_blocks(blocks)
 
         self.readers = View(True, pages, access.reader_files(files), guarded(access.reader_blocks))
         self.everybody = View(
@@ -122,24 +121,22 @@ class Policy:
             guarded(access.public_blocks),
         )
 
-    def on_hidden_blocks(self, forget: Callable[[], None]) -> None:
-        """Have a cache cleared whenever blocks become private or are blocked."""
-        self._forget.append(forget)
-
-    def with_valid_logins(self, handler: Handler) -> Handler:
+    def with_valid_logins(self, handler: Handler, routes: Sequence[Route] = ()) -> Handler:
         """Answer 401 to a request with a login that is not valid, whatever it asks for.
 
         Taken for anonymous, it would get 404 for a private name. uv would then go on to its next
         index, where a stranger may own the name, and pip would not ask its keyring.
         """
         readers = self._access.readers
+        exempt = {
+            (m, each.path) for each in routes if each.refuses_logins for m in each.methods or ()
+        }
 
         async def checked(request: Request) -> Response:
             has_login = header(request, b"authorization") is not None
-            # Members believe only what the team's node has signed, so that route refuses by itself.
-            is_of_member = (request.method, request["path"]) == ("POST", team_protocol.PATH)
+            is_exempt = (request.method, request["path"]) in exempt
             if has_login and not (
-                is_of_member or self._is_admin(request) or readers.has_valid_token(request)
+                is_exempt or self._is_admin(request) or readers.has_valid_token(request)
             ):
                 raise InvalidLogin("the login is not `__token__` with a valid token of this node")
             return await handler(request)
@@ -151,8 +148,8 @@ class Policy:
         endpoint = self._protect(access, build)
 
         async def protected(request: Request, *args: Any, **parameters: str) -> Response:
-            if self._require_rules is not None and access in _PACKAGES:
-                await self._require_rules()
+            for step in self._before_packages if access in _PACKAGES else ():
+                await step()
             answer = partial(endpoint, request, *args, **parameters)
             return await (self._if_admitted(request, answer) if access in _CONTENT else answer())
 
@@ -182,10 +179,10 @@ class Policy:
             case Access.FILE_FACTS:
                 return self._access.files(by_caller)
             case Access.FILES:
-                return self._access.files(GuardedFiles(by_caller, self._guarding.guard).answer)
+                return self._access.files(self._rules.guard_files(OWN_INDEX, by_caller))
             case Access.BLOCKS:
                 blocks = self._access.blocks(full, public, self._clear_caches)
-                return self._guarding.content.wrap(blocks, self._clear_caches)
+                return self._rules.guard_gateway(blocks, self._clear_caches)
             case Access.ADMIN:
                 return for_admin
 
@@ -211,7 +208,7 @@ class Policy:
         return await checked_throughout(answer(), require_admission)
 
     def _clear_caches(self) -> None:
-        for forget in self._forget:
+        for forget in self._access.block_caches:
             forget()
 
 

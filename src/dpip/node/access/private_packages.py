@@ -29,7 +29,7 @@ from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.server.file_responses import RequestedFile
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
     from starlette.requests import Request
 
@@ -51,10 +51,12 @@ class PackageAccess:
     def __init__(self, settings: Settings, stored: Stores, index: Index, *, owner: Owner) -> None:
         """Raises UsageError for an invalid network in `private_readers`."""
         self.index = index
+        self.tokens: Sequence[Callable[[str], bool]] = ()
+        """Who knows valid tokens besides the owner's."""
+        self.block_caches: list[Callable[[], None]] = []
+        """Each is called to clear a cache when blocks become private or are blocked."""
         self.readers = Readers(
-            settings.private_readers,
-            lambda secret: owner.may_read(secret) or stored.private.grant(secret) is not None,
-            partial(has_session, owner),
+            settings.private_readers, self._is_token, partial(has_session, owner)
         )
         private_files = index.private_files
         self.copies = PublicCopies(
@@ -75,6 +77,9 @@ class PackageAccess:
         )
         """All blocks but those of the files that only the owner may read."""
         self._owner = owner
+
+    def _is_token(self, secret: str) -> bool:
+        return self._owner.may_read(secret) or any(is_valid(secret) for is_valid in self.tokens)
 
     def is_admitted(self, request: Request) -> bool:
         """Return whether a request may have any package at all; see `cache/sharing.py`."""

@@ -35,7 +35,7 @@ class LiveSettings:
         launch: Launch,
         appliers: Mapping[tuple[str, ...], Callable[[Settings], None]],
     ) -> None:
-        self.current = current
+        self._current = current
         self._launch = launch
         self._appliers = appliers
 
@@ -47,11 +47,11 @@ class LiveSettings:
         """
         wanted = self._load()
         for names, apply in self._appliers.items():
-            updated = replace(self.current, **{each: getattr(wanted, each) for each in names})
-            if updated != self.current:
+            updated = replace(self._current, **{each: getattr(wanted, each) for each in names})
+            if updated != self._current:
                 apply(updated)
-                self.current = updated
-        pending = [n for n in settings.names() if getattr(wanted, n) != getattr(self.current, n)]
+                self._current = updated
+        pending = [n for n in settings.names() if getattr(wanted, n) != getattr(self._current, n)]
         overrides, in_file = None, settings.saved(wanted.home)
         if getattr(in_file, name, None) != getattr(wanted, name, None):
             is_option = self._launch.flags.get(name) is not None
@@ -61,7 +61,7 @@ class LiveSettings:
 
     async def in_force(self) -> dict[str, str]:
         """Return the settings in force, as text."""
-        return settings.comparable(self.current)
+        return settings.comparable(self._current)
 
     async def launch(self) -> dict[str, Any] | None:
         """Return what a restart needs; None if the node belongs to a terminal or a service."""
@@ -71,4 +71,4 @@ class LiveSettings:
         return {"flags": flags, "environ": dict(os.environ), "any_port": self._load().port == 0}
 
     def _load(self) -> Settings:
-        return settings.load({**self._launch.flags, "home": self.current.home})
+        return settings.load({**self._launch.flags, "home": self._current.home})

@@ -1,4 +1,4 @@
-"""What answers package tools: pages, files, uploads and attestations."""
+"""What answers package tools: pages, files and attestations."""
 
 from __future__ import annotations
 
@@ -12,95 +12,77 @@ from dpip.node.relay.host_paths import HostPaths
 from dpip.simple.server.file_server import FileServer
 from dpip.simple.server.integrity import ProvenanceResponses
 from dpip.simple.server.page_responses import PageResponses
-from dpip.simple.server.upload_server import UploadServer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from starlette.requests import Request
 
-    from dpip.cache.files.files import Files
-    from dpip.cache.files.provenance import ProvenanceStore
-    from dpip.cache.files.traffic import Traffic
-    from dpip.features.guard.policy import Guard
     from dpip.node.access.policy import View
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
-    from dpip.node.relay.default_indexes import DefaultIndexes
-    from dpip.settings import Settings
+    from dpip.node.core import NodeCore
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.server.file_responses import FileHandler, ServeFile
-    from dpip.store.stores import Stores
 
 
 @dataclass(frozen=True, slots=True)
 class PackageHandlers:
     """Builds each handler for the `View` of its callers."""
 
-    settings: Settings
-    stored: Stores
-    index: Index
-    own_pages: Pages
-    files: Files
-    provenances: ProvenanceStore
-    guard: Guard
-    defaults: DefaultIndexes
-    traffic: Traffic
+    core: NodeCore
+    rules: ReleaseRules
     is_owner: Callable[[Request], bool]
 
     def pages(self, view: View) -> PageResponses:
         """Build what answers `/simple/`."""
-        return PageResponses(view.pages, self.own_pages.rendered)
+        return PageResponses(view.pages, self.core.pages.rendered)
 
     def archives(self, view: View) -> FileHandler:
         """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""
-        contents, metadata = self.stored.contents, self.stored.catalog.metadata
+        contents, metadata = self.core.stored.contents, self.core.stored.catalog.metadata
         server = FileServer(
             pages=view.pages,
-            files=self.files,
-            offline=self.settings.offline,
+            files=self.core.files,
+            offline=self.core.settings.offline,
             stored_metadata=metadata,
         )
-        stored = StoredFiles(server.answer, files=self.files, archives=contents, metadata=metadata)
-        return counting_hits(stored.answer, self.traffic)
+        stored = StoredFiles(
+            server.answer, files=self.core.files, archives=contents, metadata=metadata
+        )
+        return counting_hits(stored.answer, self.core.traffic)
 
     def host_paths(self, serve_file: ServeFile, view: View) -> HostPaths:
         """Build what answers `/upstream/`. It hands requests for files to `serve_file`."""
 
         def may_pass_on(name: str) -> bool:
-            return view.is_reader and self._is_unrestricted() and not self.index.is_closed(name)
+            return (
+                view.is_reader and self._is_unrestricted() and not self.core.index.is_closed(name)
+            )
 
         async def read_metadata(key: str, filename: str) -> bytes:
-            is_open = view.is_reader and key not in self.stored.owner_files
-            return await (self.files.any_metadata if is_open else view.files.metadata)(
+            is_open = view.is_reader and key not in self.core.stored.owner_files
+            return await (self.core.files.any_metadata if is_open else view.files.metadata)(
                 key, filename
             )
 
         return HostPaths(
-            self.defaults,
+            self.core.defaults,
             view.pages,
-            self.stored.catalog,
-            rendered=self.own_pages.rendered,
+            self.core.stored.catalog,
+            rendered=self.core.pages.rendered,
             serve_file=serve_file,
             read_metadata=read_metadata,
-            is_private=self.index.is_private,
+            is_private=self.core.index.is_private,
             may_pass_on=may_pass_on,
             is_owner=self.is_owner,
             for_readers=view.is_reader,
-            check_name=partial(self.guard.check, ""),
+            check_name=partial(self.rules.check_file, ""),
         )
 
-    def uploads(self) -> UploadServer:
-        """Build what answers `/legacy/`."""
-        stored, uploads = self.stored, self.own_pages.uploads
-        scratch, limit = stored.contents.files.scratch, self.settings.max_file_size
-        return UploadServer(stored.private, uploads, scratch, max_file_size=limit)
-
-    def attestations(self, view: View) -> ProvenanceResponses:
-        """Build what answers `/integrity/`."""
-        of_uploads = self.stored.private.attestations if view.is_reader else lambda _: None
-        return ProvenanceResponses(of_uploads, self.provenances.get)
+    def attestations(self) -> ProvenanceResponses:
+        """Build what answers for the provenance of downloaded files."""
+        return ProvenanceResponses(lambda _: None, self.core.provenances.get)
 
     def _is_unrestricted(self) -> bool:
         # A rule that hides a file also holds for its host.
-        has_rules = self.index.is_mirror or self.guard.policy.has_rules
-        return not (self.settings.offline or has_rules)
+        has_rules = self.rules.has_any or any(layer.hides_files for layer in self.core.index.layers)
+        return not (self.core.settings.offline or has_rules)

@@ -22,21 +22,14 @@ from dpip.simple.server.responses import uncached
 from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable, Sequence
 
     from prometheus_client import Metric
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.cache.files.sources import OriginSource
-    from dpip.features.guard.service import Guarding
-    from dpip.features.peers.peer import PeerStatus
-    from dpip.node.index import Index
-    from dpip.node.monitoring.status import Readiness
-    from dpip.node.pages import Pages
-    from dpip.node.supervisor import Supervisor
-    from dpip.settings import Settings
-    from dpip.store.catalog.catalog import Catalog
+    from dpip.node.core import NodeCore
+    from dpip.node.service import Service
 
 
 BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
@@ -92,64 +85,52 @@ class RequestStats:
 class Metrics:
     """Answers `/metrics`."""
 
-    settings: Settings
-    catalog: Catalog
-    index: Index
-    pages: Pages
-    origin: OriginSource
-    traffic: Traffic
+    core: NodeCore
     stats: RequestStats
-    peers: Callable[[], list[PeerStatus]]
-    supervisor: Supervisor
-    readiness: Readiness
-    guarding: Guarding
+    services: Sequence[Service]
 
     async def answer(self, _request: Request) -> Response:
         """Return all metrics."""
-        body, content_type = await asyncio.to_thread(self._exposition, self.peers())
+        more = [metric for service in self.services for metric in await service.metrics()]
+        body, content_type = await asyncio.to_thread(self._exposition, more)
         return uncached(body, content_type)
 
-    def _exposition(self, peers: list[PeerStatus]) -> tuple[bytes, str]:
-        registry, stored = CollectorRegistry(), totals(self.catalog)
+    def _exposition(self, more: list[Metric]) -> tuple[bytes, str]:
+        registry, stored = CollectorRegistry(), totals(self.core.stored.catalog)
         ProcessCollector(registry=registry)
-        disk = shutil.disk_usage(self.settings.home)
+        disk = shutil.disk_usage(self.core.settings.home)
         values: dict[str, tuple[str, float]] = {
             "dpip_pages": ("Project pages stored.", stored["pages"]),
             "dpip_archives": ("Archives stored.", stored["archives"]),
             "dpip_archive_bytes": ("Bytes of the stored archives.", stored["archive_bytes"]),
             "dpip_upstream_questions": (
                 "Requests to upstream for project pages since start.",
-                self.pages.requests,
+                self.core.pages.requests,
             ),
             "dpip_upstream_transfers": (
                 "File downloads started since start.",
-                self.origin.transfers,
+                self.core.origin.transfers,
             ),
             "dpip_ready": (
                 "1 if the node is ready, else 0; see /readyz.",
-                not self.readiness.problems(),
+                not self.core.readiness.problems(),
             ),
             "dpip_disk_free_bytes": (
                 "Free bytes on the disk of the node's home.",
                 disk.free,
             ),
             "dpip_disk_size_bytes": ("Size of the disk of the node's home.", disk.total),
-            "dpip_peers": ("Known peers, as `dpip peers` lists them.", len(peers)),
-            "dpip_peers_failing": (
-                "Peers whose last request failed.",
-                sum(bool(peer.problem) for peer in peers),
-            ),
             "dpip_time_seconds": ("The node's clock, in seconds since 1970.", time.time()),
         }
-        if not self.settings.offline:
+        if not self.core.settings.offline:
             values["dpip_upstream_up"] = (
                 "1 if the upstream index answered the last request, else 0.",
-                self.index.upstream.health.failure is None,
+                self.core.index.upstream.health.failure is None,
             )
-        values |= _download_metrics(self.traffic)
         for name, (text, value) in values.items():
             Gauge(name, text, registry=registry).set(value)
         registry.register(self)
+        registry.register(_Collected(more))
         return generate_latest(registry), CONTENT_TYPE_LATEST
 
     def collect(self) -> Iterable[Metric]:
@@ -191,19 +172,18 @@ class Metrics:
         problems = GaugeMetricFamily(
             "dpip_problem", "1 if this part of the node is not ready, else 0.", labels=["part"]
         )
-        parts = {problem.part for problem in self.readiness.problems()}
+        parts = {problem.part for problem in self.core.readiness.problems()}
         for part in sorted({"background", "disk", "routes", "upstream", *parts}):
             problems.add_metric([part], part in parts)
         yield problems
         tasks = GaugeMetricFamily(
             "dpip_background_task_up", "1 if a background task is healthy, else 0.", labels=["task"]
         )
-        failing = self.supervisor.failing
-        for name in sorted({*self.supervisor.tasks, *failing}):
+        failing = self.core.supervisor.failing
+        for name in sorted({*self.core.supervisor.tasks, *failing}):
             tasks.add_metric([name], name not in failing)
         yield tasks
-        yield from self.guarding.collect()
-        yield from _savings_metrics(self.traffic)
+        yield from _savings_metrics(self.core.traffic)
 
 
 def _savings_metrics(traffic: Traffic) -> Iterable[Metric]:
@@ -227,15 +207,9 @@ def _savings_metrics(traffic: Traffic) -> Iterable[Metric]:
     yield ratio
 
 
-def _download_metrics(traffic: Traffic) -> dict[str, tuple[str, int]]:
-    """Return the metrics of downloads from peers, with their help texts."""
-    total = traffic.total
-    return {
-        "dpip_peer_files": ("Files downloaded from peers.", total["peer_files"]),
-        "dpip_peer_received_bytes": ("Bytes transferred for them.", total["peer_received"]),
-        "dpip_peer_wasted_bytes": ("Bytes from peers that were wasted.", total["peer_wasted"]),
-        "dpip_peer_hash_mismatches": ("Wrong files from peers.", total["hash_mismatches"]),
-        "dpip_delta_files": ("Files rebuilt from deltas.", total["delta_files"]),
-        "dpip_delta_bytes": ("Size of the files rebuilt from deltas.", total["delta_size"]),
-        "dpip_delta_received_bytes": ("Bytes transferred for them.", total["delta_received"]),
-    }
+@dataclass(frozen=True, slots=True, eq=False)
+class _Collected:
+    metrics: list[Metric]
+
+    def collect(self) -> Iterable[Metric]:
+        return self.metrics

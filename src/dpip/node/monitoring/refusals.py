@@ -4,7 +4,7 @@ Installers say "no matching distribution" whatever the reason is. So the node re
 requests for packages, and finds out the reason when the owner asks for it.
 
 A new reason needs no change here. A page or file that is refused has the reason in the DpipError
-that is raised; files that are missing from a page have it in `Fetched.left_out`.
+that is raised. Why files are missing from a page, an `Explainer` of the feature knows.
 """
 
 from __future__ import annotations
@@ -13,28 +13,22 @@ import asyncio
 import contextlib
 import re
 import time
-from collections import Counter, deque
-from dataclasses import dataclass
-from itertools import filterfalse
+from collections import deque
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
-from dpip.node.relay.errors import NotOnThisIndex
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
-from dpip.simple.routing import TEAM
 from dpip.simple.server.requests import client_address
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Iterable, Sequence
 
     from starlette.requests import Request
 
-    from dpip.base.timeouts import Timeouts
-    from dpip.cache.protocols import PageFetcher
-    from dpip.features.guard.rules import Notice
     from dpip.node.index import Index
     from dpip.store.stores import Stores
 
@@ -43,7 +37,7 @@ PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
 MAX_REQUESTS = 2000
 LONGEST_TEXT = 500
 MAX_LOOKUPS = 3
-"""Projects for which the rules of a mirror are applied again, to find a reason."""
+"""Projects for which `Explainer.excluded` is asked, which may ask upstream."""
 MAX_CHECKED = 256 * 2**20
 """Bytes of a failed command's files that are hashed again: about a second."""
 _PAGE = re.compile(r"/(?:simple|pypi)/([^/]+)/")
@@ -61,6 +55,27 @@ class Refusal:
     error: str
     message: str
     hint: str = ""
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether the source has no such project or file, or cannot be reached."""
+        return self.error in _UNKNOWN | _UNAVAILABLE
+
+
+class Explainer:
+    """What a feature knows about a command that has failed. This one knows nothing."""
+
+    def left_out(self, names: list[str]) -> Refusal | None:
+        """Return why files are missing from the stored page of one of some projects. May block."""
+        return None
+
+    async def excluded(self, name: str) -> Refusal | None:
+        """Return why a project, or some of its files, never got onto a stored page."""
+        return None
+
+    def improve(self, refusal: Refusal) -> Refusal:
+        """Return a refusal with a better message or hint, if there is one."""
+        return refusal
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,30 +149,15 @@ def unsuitable(requests: Iterable[PackageRequest]) -> list[str]:
 
 
 class Refusals:
-    """Finds out why a client's last requests failed.
-
-    `untrusted_peer` returns the peer that has reported a project, if it is not trusted. `withheld`
-    returns why the guard leaves files out of one of some pages.
-    """
+    """Finds out why a client's last requests failed."""
 
     def __init__(
-        self,
-        recent: RecentRequests,
-        index: Index,
-        stored: Stores,
-        *,
-        timeouts: Timeouts,
-        mirrored: PageFetcher,
-        untrusted_peer: Callable[[str], str | None],
-        withheld: Callable[[list[str]], Notice | None] = lambda _: None,
+        self, recent: RecentRequests, index: Index, stored: Stores, explainers: Sequence[Explainer]
     ) -> None:
-        self._timeouts = timeouts
-        self._withheld = withheld
         self._recent = recent
         self._index = index
-        self._mirrored = mirrored
         self._stored = stored
-        self._untrusted_peer = untrusted_peer
+        self._explainers = explainers
 
     async def latest(self, since: str, client: str) -> dict[str, object]:
         """Return the most likely `refusal` or None, and the number of `requests` since a time.
@@ -173,14 +173,7 @@ class Refusals:
         return await asyncio.to_thread(self._left_out, names.split(","))
 
     def _left_out(self, names: list[str]) -> Refusal | None:
-        if notice := self._withheld(names):
-            return Refusal(notice.project, notice.kind, notice.message, notice.hint)
-        # A private name no longer comes from a followed index, whatever was saved of it.
-        for name in filterfalse(self._index.is_private, names):
-            for filename, reason in self._index.following.refused(name).items():
-                hint = "one of the two has a wrong file; see `dpip index list`"
-                return Refusal(name, "hash-conflict", f"{filename} is refused: {reason}", hint)
-        return None
+        return next(filter(None, (each.left_out(names) for each in self._explainers)), None)
 
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
         if damaged := await asyncio.to_thread(self._damaged, requests):
@@ -197,7 +190,7 @@ class Refusals:
         for refusal in refusals:
             return await self._explain(refusal)
         for name in unsuitable(requests)[:MAX_LOOKUPS]:
-            if (rule := await self._rule(name)) is not None:
+            if (rule := await self._excluded(name)) is not None:
                 return rule
         return None
 
@@ -225,46 +218,27 @@ class Refusals:
 
     async def _explain(self, refusal: Refusal) -> Refusal:
         """Return the reason behind a refusal, if there is a better one than its own."""
-        name, message = refusal.project, refusal.message
-        if (team := self._index.team) and self._index.routes().source_of(name) == TEAM:
-            if refusal.error == NotOnThisIndex.slug:
-                hint = f"name the team's index for it in the project: {team.url}"
-                return Refusal(name, refusal.error, message, hint)
-            if not team.client.is_connected:
-                message = f"{name} comes only from the team's node, but {message}"
-            return Refusal(name, refusal.error, message, refusal.hint)
-        if refusal.error not in _UNKNOWN | _UNAVAILABLE:
-            return refusal
-        if self._index.is_private(name):
-            message = f"{name} does not come from the public index, because it has a route"
-            return Refusal(name, refusal.error, message, "see `dpip rules route list`")
-        if refusal.error in _UNKNOWN and (rule := await self._rule(name)) is not None:
+        name, index = refusal.project, self._index
+        if index.is_private(name):
+            source = index.named_sources.get(index.routes().source_of(name))
+            # A source that projects name as their index is no surprise, and explains itself.
+            if refusal.is_missing and not (source and source.url):
+                message = f"{name} does not come from the public index, because it has a route"
+                return Refusal(name, refusal.error, message, "see `dpip rules route list`")
+        elif refusal.error in _UNKNOWN and (rule := await self._excluded(name)) is not None:
             return rule
-        if refusal.error in _UNAVAILABLE and (failure := self._index.upstream.health.failure):
+        elif refusal.error in _UNAVAILABLE and (failure := index.upstream.health.failure):
             message = f"The upstream index does not answer. {failure.message}"[:LONGEST_TEXT]
             if name not in failure.message:
                 # The last request that failed was for another project.
                 message = f"Cannot get {name}. {message}"
-        if (peer := self._untrusted_peer(name)) is not None:
-            message = f"{message}; {peer} has {name}, but is not trusted"
-            hint = "if you trust this peer, add it to the setting trusted_nodes"
-            return Refusal(name, "peer-not-trusted", message, hint)
-        return Refusal(name, refusal.error, message, refusal.hint)
+            refusal = replace(refusal, message=message)
+        for explainer in self._explainers:
+            refusal = explainer.improve(refusal)
+        return refusal
 
-    async def _rule(self, name: str) -> Refusal | None:
-        """Return the rule of a mirror that excludes a project, or most of its missing files."""
-        if not self._index.is_mirror or self._index.is_private(name):
-            return None
-        left_out: Counter[str] = Counter()
-        with contextlib.suppress(DpipError, TimeoutError):
-            try:
-                # A stored page does not tell what is missing from it.
-                async with asyncio.timeout(self._timeouts.refusal_reason):
-                    left_out.update((await self._mirrored.fetch(name)).left_out.values())
-            except ProjectNotFound as error:
-                return Refusal(name, error.slug, error.message, error.hint) if error.hint else None
-        for reason, _ in left_out.most_common(1):
-            message = f"the rules of this mirror exclude {left_out.total()} files of {name}"
-            hint = "see mirror.toml in the home of the node"
-            return Refusal(name, "excluded-by-rule", f"{message} ({reason})", hint)
+    async def _excluded(self, name: str) -> Refusal | None:
+        for explainer in self._explainers:
+            if (refusal := await explainer.excluded(name)) is not None:
+                return refusal
         return None

@@ -61,9 +61,9 @@ class DefaultIndexes:
         urls = [self._index.upstream.url]
         if self.public and (self.replaces(self.roots[-1]) or len(set(self.roots)) == 1):
             urls.append(self.public.url)
-        if self._index.team is not None:
-            urls.append(self._index.team.url)
-            origins = sorted({*origins, _origin(self._index.team.url)})
+        named = [source.url for source in self._index.named_sources.values() if source.url]
+        urls += named
+        origins = sorted({*origins, *map(_origin, named)})
         return {"origins": origins, "urls": urls, "has_routes": has_routes}
 
     @property

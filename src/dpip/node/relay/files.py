@@ -19,7 +19,6 @@ from urllib.parse import unquote
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of, origin
 from dpip.cache.files.hits import counting_hits
-from dpip.features.guard.serving import GuardedFiles
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages
 from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
 from dpip.node.relay.pages import PageAddress
@@ -40,13 +39,13 @@ if TYPE_CHECKING:
 
     from dpip.cache.files.files import Files
     from dpip.cache.files.traffic import Traffic
-    from dpip.features.guard.catalogs import Guards
     from dpip.node.index import Index
     from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.pages import RelayedPages
     from dpip.node.relay.tool_request import ToolRequest
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page
     from dpip.store.catalog.file_records import FileRecord
 
@@ -66,7 +65,7 @@ class RelayedFiles:
         self,
         index: Index,
         pages: Pages,
-        guards: Guards,
+        rules: ReleaseRules,
         defaults: DefaultIndexes,
         *,
         connections: ToolConnections,
@@ -76,8 +75,8 @@ class RelayedFiles:
     ) -> None:
         self._index = index
         self._pages = pages
-        self._guards = guards
-        self._catalog = guards.main.catalog
+        self._rules = rules
+        self._catalog = pages.upstream.catalog
         self._defaults = defaults
         self._connections = connections
         self._relayed_pages = relayed_pages
@@ -172,9 +171,9 @@ class RelayedFiles:
     async def _serve_file(
         self, request: ToolRequest, file: FileRecord, *, download: bool = False
     ) -> Response:
-        url, guard = file.index_url, self._guards.of(file.index_url)
+        url, catalog = file.index_url, self._catalog.for_index(file.index_url)
         if url not in self._files:
-            self._files[url] = self._files[OWN_INDEX].for_index(guard.catalog)
+            self._files[url] = self._files[OWN_INDEX].for_index(catalog)
         # Others can read the node's own index, so it must not get what needs the tool's login.
         as_node = self._has_other_login(request, file)
         asks_host = not request.wants_stored and (
@@ -191,10 +190,10 @@ class RelayedFiles:
             pages=self._pages.source_for(url),
             files=files,
             offline=self._offline,
-            stored_metadata=guard.catalog.metadata,
+            stored_metadata=catalog.metadata,
             renews_links=False,
         )
-        serve = counting_hits(GuardedFiles(server.answer, guard).answer, self._traffic)
+        serve = counting_hits(self._rules.guard_files(url, server.answer), self._traffic)
         http = request.http
         try:
             return await serve(http, RequestedFile.of(http, file.key, request.filename))

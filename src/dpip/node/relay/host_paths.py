@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.features.published.stand_ins import SnapshotFiles
+    from dpip.node.index import StandInFiles
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.host_links import Links
     from dpip.simple.model import Project
@@ -97,7 +97,7 @@ class HostPaths:
         self._json = JsonResponses(pages, read_metadata)
 
     async def answer(
-        self, http: Request, location: str, stand_in: SnapshotFiles | None = None
+        self, http: Request, location: str, stand_in: StandInFiles | None = None
     ) -> Response:
         """Return what a host has at a location, such as "host/simple/flask/".
 
@@ -122,7 +122,7 @@ class HostPaths:
         return await self.serve_file(http, key, location.rpartition("/")[2])
 
     async def respond(
-        self, http: Request, location: str, page: Page, stand_in: SnapshotFiles | None = None
+        self, http: Request, location: str, page: Page, stand_in: StandInFiles | None = None
     ) -> Response:
         """Return a page with the links that the caller needs."""
         request = self._request(http, location)
@@ -143,7 +143,7 @@ class HostPaths:
         return with_notes(response, page)
 
     async def key_of(
-        self, http: Request, location: str, stand_in: SnapshotFiles | None = None
+        self, http: Request, location: str, stand_in: StandInFiles | None = None
     ) -> str:
         """Return the key under which the node has the file that a host has at `location`."""
         request, filename = self._request(http, location), location.rpartition("/")[2]
@@ -170,7 +170,7 @@ class HostPaths:
         return HostRequest(http, location, self._is_owner(http), self._for_readers)
 
     def _find(
-        self, request: HostRequest, name: str, stand_in: SnapshotFiles | None
+        self, request: HostRequest, name: str, stand_in: StandInFiles | None
     ) -> FileRecord | None:
         """Return the file at a location; if none is there, that with the same name.
 
@@ -189,14 +189,14 @@ class HostPaths:
         by_name = self._defaults.is_public(location) or not _may_ask_host(request, stand_in)
         return next(iter(same or (found if by_name or self._is_private(name) else ())), None)
 
-    def _pass_on(self, request: HostRequest, name: str, stand_in: SnapshotFiles | None) -> None:
+    def _pass_on(self, request: HostRequest, name: str, stand_in: StandInFiles | None) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""
         is_public = not self._is_private(name)
         if _may_ask_host(request, stand_in) and is_public and self._may_pass_on(name):
             raise NotForPackages(f"this node has no such file of {name}")
 
     async def _links_of(
-        self, request: HostRequest, page: Page, stand_in: SnapshotFiles | None
+        self, request: HostRequest, page: Page, stand_in: StandInFiles | None
     ) -> Links:
         is_private = self._is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
@@ -209,10 +209,10 @@ class HostPaths:
         return links
 
 
-def _may_ask_host(request: HostRequest, stand_in: SnapshotFiles | None) -> bool:
+def _may_ask_host(request: HostRequest, stand_in: StandInFiles | None) -> bool:
     """Return whether a proxy has sent a request, and can ask the host itself."""
     return request.context is not None and stand_in is None
 
 
-def _with_only(project: Project, files: SnapshotFiles) -> Project:
+def _with_only(project: Project, files: StandInFiles) -> Project:
     return with_files(project, (f for f in project.files if (f.filename, f.sha256) in files))

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.clients import IndexFailure
-from dpip.features.guard.service import WITHHELD
 from dpip.node.relay.errors import NotForPackages, OtherSource
 from dpip.node.relay.responses import naming_routed, relayed
 from dpip.simple.client.index_client import TEMPORARY_STATUSES
@@ -21,16 +20,17 @@ from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server.legacy_json import NoVulnerabilityData
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.page_responses import naming_outage
+from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.features.guard.policy import Guard
     from dpip.node.index import Index
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.tool_request import ToolRequest
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.response import PageResponse
 
 
@@ -40,13 +40,13 @@ class RelayedJson:
     def __init__(
         self,
         index: Index,
-        guard: Guard,
+        rules: ReleaseRules,
         connections: ToolConnections,
         defaults: DefaultIndexes,
         own: HostPaths,
     ) -> None:
         self._index = index
-        self._guard = guard
+        self._rules = rules
         self._connections = connections
         self._defaults = defaults
         self._own = own
@@ -121,10 +121,10 @@ class RelayedJson:
 
     async def _is_withheld(self, name: str, response: PageResponse, *, has_own: bool) -> bool:
         """Return whether the host's answer may name a file that is blocked or in cooldown."""
-        if response.status != 200 or not self._guard.rules(name):
+        if response.status != 200 or not self._rules.concern(OWN_INDEX, name):
             return False
         if not has_own:
             # The whole release is withheld, or the rules could not be applied to it.
             return True
-        notices = await asyncio.to_thread(self._guard.decisions, name)
-        return any(x.kind in WITHHELD and x.filename.encode() in response.body for x in notices)
+        withheld = await self._rules.withheld_files(name)
+        return any(filename.encode() in response.body for filename in withheld)

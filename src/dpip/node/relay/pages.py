@@ -33,12 +33,12 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.cache.pages.nearest import NearestPages
-    from dpip.features.guard.catalogs import Guards
     from dpip.node.index import Index
     from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.tool_request import ToolRequest
+    from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.client.index_client import Fetched, PageExchange
     from dpip.simple.page import Page, PageContent
@@ -129,7 +129,7 @@ class RelayedPages:
         settings: Settings,
         index: Index,
         pages: Pages,
-        guards: Guards,
+        rules: ReleaseRules,
         defaults: DefaultIndexes,
         *,
         connections: ToolConnections,
@@ -137,7 +137,7 @@ class RelayedPages:
         self._settings = settings
         self._index = index
         self._pages = pages
-        self._guards = guards
+        self._rules = rules
         self._defaults = defaults
         self._connections = connections
 
@@ -160,7 +160,7 @@ class RelayedPages:
 
     async def answer(self, request: ToolRequest, address: PageAddress) -> Response:
         """Return what the index answers, under the rules. Raises NotForPackages."""
-        await self._guards.main.policy.wait_for_feeds()
+        await self._rules.wait_until_loaded()
         if request.http.method != "GET":
             raise NotForPackages("only complete pages are cached")
         has_rules, client = self._has_rules(request, address), self._client(request, address)
@@ -241,7 +241,7 @@ class RelayedPages:
         return root if request.identity(root).is_verified else root + UNVERIFIED
 
     def _has_rules(self, request: ToolRequest, address: PageAddress) -> bool:
-        return bool(self._guards.of(self._index_url(request, address)).rules(address.name))
+        return self._rules.concern(self._index_url(request, address), address.name)
 
     def _known_indexes(self, request: ToolRequest) -> set[str]:
         return {*request.context.indexes, *self._defaults.roots}

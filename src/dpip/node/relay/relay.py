@@ -25,7 +25,6 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, location_of
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
-from dpip.features.published.stand_ins import stand_in_files
 from dpip.node.relay.connections import ToolConnections
 from dpip.node.relay.default_indexes import SAMPLE, origins_of_files, project_in_json_api
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages, OtherSource
@@ -50,12 +49,12 @@ if TYPE_CHECKING:
 
     from dpip.cache.files.files import Files
     from dpip.cache.files.traffic import Traffic
-    from dpip.features.guard.catalogs import Guards
     from dpip.node.index import Index
     from dpip.node.pages import Pages
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.pages import PageAddress
+    from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
 
 MAX_FILE_HOSTS = 8
@@ -69,7 +68,7 @@ class Relay:
         settings: Settings,
         index: Index,
         pages: Pages,
-        guards: Guards,
+        rules: ReleaseRules,
         defaults: DefaultIndexes,
         *,
         files: Files,
@@ -79,25 +78,23 @@ class Relay:
     ) -> None:
         self._index = index
         self._own_pages = pages
-        self._guards = guards
+        self._rules = rules
         self._defaults = defaults
         self._own = own
         self._is_owner = is_owner
         self._connections = connections = ToolConnections(settings, index.upstream.health)
-        self._pages = RelayedPages(
-            settings, index, pages, guards, defaults, connections=connections
-        )
+        self._pages = RelayedPages(settings, index, pages, rules, defaults, connections=connections)
         self._files = RelayedFiles(
             index,
             pages,
-            guards,
+            rules,
             defaults,
             connections=connections,
             relayed_pages=self._pages,
             files=files,
             traffic=traffic,
         )
-        self._json = RelayedJson(index, guards.main, connections, defaults, own)
+        self._json = RelayedJson(index, rules, connections, defaults, own)
 
     async def answer(self, http: Request, location: str) -> Response:
         """Answer a request for a location. Raises NotForPackages to leave it to the host."""
@@ -117,9 +114,9 @@ class Relay:
             resources(http).enter_context(self._own_pages.writes.answering())
             return await self._answer_or_stand_in(request)
         except (NotForPackages, msgspec.DecodeError) as error:
-            await self._guards.main.policy.wait_for_feeds()
+            await self._rules.wait_until_loaded()
             filename = location.rstrip("/").rpartition("/")[2]
-            await asyncio.to_thread(self._guards.check_filename, filename)
+            await self._rules.check_filename(filename)
             raise NotForPackages(str(error)) from None
 
     async def aclose(self) -> None:
@@ -132,7 +129,7 @@ class Relay:
         def file_origins(url: str) -> list[str]:
             found: set[str] = set()
             for key in (url, url + UNVERIFIED):
-                catalog = self._guards.main.catalog.for_index(key)
+                catalog = self._own_pages.upstream.catalog.for_index(key)
                 names = [name for name, _, _ in catalog.page_names()[:SAMPLE]]
                 found |= origins_of_files(catalog, names)
             return sorted(found)[:MAX_FILE_HOSTS]
@@ -142,13 +139,14 @@ class Relay:
         await self._index.upstream.read_login_again()
         found = await self._defaults.describe(self._own_pages.upstream)
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
-        is_guarded = self._guards.main.policy.has_rules or self._index.is_composed
+        is_guarded = self._rules.has_any or self._index.is_composed
         return found | {"file_origins": origins, "has_rules": found["has_routes"] or is_guarded}
 
     async def _answer_or_stand_in(self, request: ToolRequest) -> Response:
-        """Answer a request; from a snapshot if nothing else can (`snapshots.py`)."""
-        if path := self._index.team and self._index.team.path_of(unquote(request.url)):
-            return await self._for_team(request.http, path.partition("?")[0])
+        """Answer a request; from a snapshot if nothing else can."""
+        for source in self._index.named_sources.values():
+            if path := source.path_of(unquote(request.url)):
+                return await self._for_named_source(request.http, path.partition("?")[0])
         try:
             return await self._answer(request)
         except KnownFileFailed as failure:
@@ -166,9 +164,10 @@ class Relay:
         location, name = request.location, project_from_filename(filename)
         if address := None if name else self._pages.address_in(request):
             location, name = self._location_at_upstream(address), address.name
-        if not (name and self._index.following.indexes):
+        if not name:
             return None
-        files = await stand_in_files(self._index, self._own_pages, name)
+        layers = self._index.layers
+        files = frozenset().union(*[await layer.stand_in_files(name) for layer in layers])
         if not any(address or listed == filename for listed, _ in files):
             return None
         health = self._connections.health(request)
@@ -176,8 +175,8 @@ class Relay:
             return None
         return naming_outage(await self._own.answer(request.http, location, files))
 
-    async def _for_team(self, http: Request, path: str) -> Response:
-        """Answer for the team's node: its member has the token, the rules and stored files."""
+    async def _for_named_source(self, http: Request, path: str) -> Response:
+        """Answer for a source such as the team's node: this one has the token and stored files."""
         if path.startswith("/files/"):
             key, _, filename = path.removeprefix("/files/").partition("/")
             return await self._own.serve_file(http, key, filename)

@@ -17,12 +17,11 @@ from tests.simple.fixture_index import Archive, wheel
 from tests.timeouts import patient
 from tests.waiting import until_async
 
-from dpip.compose import build
+from dpip.compose import CompleteNode, build
 from dpip.features.peers.client import HELLO, ContentKey
 from dpip.features.peers.protocol import ContentKind, proof
 from dpip.node.http.asgi_adapter import application_of
 from dpip.node.http.server import serve
-from dpip.node.lifecycle import Node
 from dpip.settings import Settings
 
 DEMO = wheel("demo", "1.0", size=2 * 10**6)
@@ -65,7 +64,7 @@ class LocalNetwork(contextlib.AsyncExitStack):
         self.session = aiohttp.ClientSession()
         self.push_async_callback(self.session.close)
         self.urls: list[str] = []
-        self.nodes: dict[str, Node] = {}
+        self.nodes: dict[str, CompleteNode] = {}
 
     async def listen(self, application: Any) -> str:
         stop, url = asyncio.Event(), asyncio.Future[str]()
@@ -89,13 +88,13 @@ class LocalNetwork(contextlib.AsyncExitStack):
         settings.setdefault("timeouts", patient())
         node = build(Settings(home=home, index_url=self.index.url, peer_port=0, **settings))
         self.push_async_callback(node.aclose)
-        node.supervisor.start("peer discovery", node.peer_port.run)
+        node.supervisor.start("peer discovery", node.features.peers.port.run)
         url = await self.listen(node.application)
         self.nodes[url] = node
         if not settings["cluster"]:
-            node.supervisor.start("peers", lambda: node._join_network(url))
-            await until_async(lambda: node.koi_node.node)
-        await node.peers.wait_ready()
+            node.supervisor.start("peers", lambda: node.features.peers.join_network(url))
+            await until_async(lambda: node.features.peers.koi_node.node)
+        await node.features.peers.network.wait_ready()
         return url
 
     async def node(self, **settings: Any) -> str:
@@ -109,13 +108,13 @@ class LocalNetwork(contextlib.AsyncExitStack):
             await until_async(lambda: len(self.peers_of(url)) == len(self.urls) - 1)  # noqa: B023
 
     def peers_of(self, url: str) -> list[str]:
-        network = self.nodes[url].peers
+        network = self.nodes[url].features.peers.network
         network.refresh()
         return list({one.id: one.location.url for one in network.table.usable()}.values())
 
     def proof(self, url: str, key: str = DEMO.sha256, address: str = "127.0.0.1") -> dict[str, str]:
         """Return the headers of a peer that knows a key, and calls a node at an address."""
-        nonce = self.nodes[url].peers.local.nonce(address)
+        nonce = self.nodes[url].features.peers.network.local.nonce(address)
         return {"dpip-id": "0" * 16, "dpip-proof": proof(key, address, nonce)}
 
     async def get(self, url: str, **headers: str) -> bytes | int:

@@ -9,6 +9,7 @@ import time
 from dataclasses import replace
 
 import pytest
+from dpip.client.trusted_senders import forget_untrusted
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.features.peers.transfer.local import (
@@ -28,7 +29,6 @@ from tests.waiting import until_async
 
 from dpip.cache.files import file_transfer
 from dpip.cli.main import main
-from dpip.client.trusted_senders import forget_untrusted
 from dpip.compose import build
 from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.client import HELLO
@@ -124,7 +124,9 @@ def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> 
         url = await local.node()
         await local.install(url)
         assert len(peer.seen) < 10
-        assert [one.failures for one in local.nodes[url].peers.table.report()] == [1]
+        assert [one.failures for one in local.nodes[url].features.peers.network.table.report()] == [
+            1
+        ]
 
     run(scenario)
 
@@ -181,7 +183,7 @@ def test_peers_learn_no_names(run: Run) -> None:
         assert await local.get(f"{file}.metadata") == secret.metadata
         assert await local.get(file) == secret.content
         assert not peer.seen
-        assert node.traffic.total["NOT_SHARED"] == len(secret.content)
+        assert node.core.traffic.total["NOT_SHARED"] == len(secret.content)
 
     run(scenario)
 
@@ -215,7 +217,7 @@ def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> Non
         node = local.nodes[url]
         assert main([*command.split(), "--home", str(node.settings.home)]) == 0
         node.index.routes.reload()
-        node.guarding.policy.reload()
+        node.features.guard.policy.reload()
         assert await local.get(url + SIBLINGS, **local.proof(url)) == 404
         assert await local.get(url + PIECES, **local.proof(url)) == 404
 
@@ -322,7 +324,7 @@ def test_without_upstream_a_node_serves_what_its_peers_have(run: Run, offline: b
         assert newer.sha256 not in str(await local.get(f"{url}/simple/demo/"))
         assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
         await local.install(url)
-        assert local.nodes[url].traffic.total["peers"] == SIZE
+        assert local.nodes[url].core.traffic.total["peers"] == SIZE
 
     run(scenario)
 
@@ -360,7 +362,7 @@ def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run) -> None:
         await local.fake(FalseClaimant(content=DEMO.sha256[:16].encode()))
         node = local.nodes[url := await local.node(page_max_age=0)]
         # Set after joining, so that the test sends no multicast.
-        node.peers.addresses.is_lan = True
+        node.features.peers.network.addresses.is_lan = True
         await local.get(f"{url}/simple/demo/")
         local.index.switches.status = 503
         assert newer.sha256 in str(await local.get(f"{url}/simple/demo/"))
@@ -375,7 +377,7 @@ def test_a_false_claim_does_not_keep_a_stored_release_from_being_installed(
         local.index.add("demo", newer := wheel("demo", "2.0"))
         await local.fake(FalseClaimant(content=newer.sha256[:16].encode()))
         node = local.nodes[url := await local.node(page_max_age=0)]
-        node.peers.addresses.is_lan = True
+        node.features.peers.network.addresses.is_lan = True
         await local.install(url)
         await until_async(lambda: node.stored.catalog.archive(DEMO.sha256))
         local.index.switches.status = 503
@@ -426,7 +428,7 @@ def test_with_a_known_cid_only_verified_leaves_are_passed_on(run: Run, mode: str
         assert is_verified
         peer.content = peer.content.ljust(SIZE)
         await install
-        assert node.traffic.total["peers"] == leaf
+        assert node.core.traffic.total["peers"] == leaf
 
     run(scenario)
 
@@ -439,7 +441,7 @@ def test_a_long_transfer_is_compared_with_upstream(
         await local.fake(FakePeer("complete", DEMO.content, 1))
         url = await local.node(timeouts=HEDGING)
         await local.install(url)
-        assert local.nodes[url].traffic.total["SLOW"] > SIZE / 2
+        assert local.nodes[url].core.traffic.total["SLOW"] > SIZE / 2
 
     for name in ("MIN_RATE", "USELESS_RATE"):
         monkeypatch.setattr(f"dpip.cache.files.hedging.{name}", 0)
@@ -474,15 +476,19 @@ def test_a_peer_that_has_failed_is_the_last_resort(run: Run) -> None:
         await local.install(holder := await local.node())
         node = local.nodes[url := await local.node()]
         await local.get(f"{url}/simple/demo/")
-        for peer in node.peers.table.usable():
-            node.peers.table.exclude(peer, "cut off", 100)
+        for peer in node.features.peers.network.table.usable():
+            node.features.peers.network.table.exclude(peer, "cut off", 100)
         liar = await local.fake(FakePeer("complete", bytes(SIZE)))
         await local.get(url + HELLO, **local.proof(url), **{"dpip-port": str(liar.port)})
         await until_async(lambda: local.peers_of(url))
         local.index.switches.status = 503
         is_right = await local.get(url + FILE) == DEMO.content
         assert is_right
-        assert node.traffic.total["hash_mismatches"] == 1
-        assert local.nodes[holder].traffic.total["upstream"] == node.traffic.total["peers"] == SIZE
+        assert node.core.traffic.total["hash_mismatches"] == 1
+        assert (
+            local.nodes[holder].core.traffic.total["upstream"]
+            == node.core.traffic.total["peers"]
+            == SIZE
+        )
 
     run(scenario)

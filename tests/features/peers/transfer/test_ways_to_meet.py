@@ -34,7 +34,11 @@ async def start(local: LocalNetwork, way: str, count: int) -> list[str]:
         settings: dict[str, Any] = {"cluster": "", "first_contact": tuple(local.urls[:1])}
         await local.start(**(settings if way == "first_contact" else {}))
     await local.wait_connected()
-    koi_nodes = [one.koi_node.node for one in local.nodes.values() if one.koi_node.node]
+    koi_nodes = [
+        one.features.peers.koi_node.node
+        for one in local.nodes.values()
+        if one.features.peers.koi_node.node
+    ]
     await until_async(lambda: not any(node.network.delivery.busy for node in koi_nodes))
     return local.urls
 
@@ -54,8 +58,17 @@ def test_cold_nodes_take_one_copy(run: Run, way: str, count: int) -> None:
         assert local.index.file_bytes <= 1.2 * SIZE
         assert local.index.full_pages == 1
         for node in local.nodes.values():
-            assert len(node.peers.report(node.koi_node.delivery_problems())) == count - 1
-            assert bool(node.peers.local.port) == (way == "cluster"), "only then is the port open"
+            assert (
+                len(
+                    node.features.peers.network.report(
+                        node.features.peers.koi_node.delivery_problems()
+                    )
+                )
+                == count - 1
+            )
+            assert bool(node.features.peers.network.local.port) == (way == "cluster"), (
+                "only then is the port open"
+            )
 
     run(scenario)
 
@@ -81,7 +94,7 @@ def test_the_next_release_is_a_delta(run: Run, way: str) -> None:
         _, url, new = await releases(local, way)
         before = local.index.file_bytes
         await local.install(url, new)
-        total = local.nodes[url].traffic.total
+        total = local.nodes[url].core.traffic.total
         assert total["delta_size"] == len(new.content)
         assert 0 < total["delta_received"] < 0.05 * len(new.content)
         assert local.index.file_bytes == before
@@ -99,7 +112,7 @@ def test_a_wrong_delta_is_replaced_by_the_whole_file(
     async def scenario(local: LocalNetwork) -> None:
         _, url, new = await releases(local, "cluster")
         await local.install(url, new)
-        total = local.nodes[url].traffic.total
+        total = local.nodes[url].core.traffic.total
         assert (total["peer_files"], total["delta_files"]) == (2, 0)
 
     pack = Recipes.pack
@@ -132,7 +145,10 @@ def test_with_a_secret_strangers_are_no_peers(run: Run) -> None:
             await local.node(cluster_secret=SECRET),
             await local.node(cluster_secret=SECRET),
         )
-        stranger, table = await local.fake(FakePeer("")), local.nodes[first].peers.table
+        stranger, table = (
+            await local.fake(FakePeer("")),
+            local.nodes[first].features.peers.network.table,
+        )
         table.add_address("127.0.0.1", stranger.port)
         await until_async(lambda: any("cluster_secret" in one.problem for one in table.report()))
         await local.install(first)
@@ -152,7 +168,7 @@ def test_a_collected_proof_is_useless_in_another_network(run: Run) -> None:
         collected = local.proof(first)
         assert await local.get(first + PIECES, **local.proof(second)) == 404
         assert await local.get(first + PIECES, **collected) == DEMO.content
-        local.nodes[first].peers.local.forget_nonces()
+        local.nodes[first].features.peers.network.local.forget_nonces()
         assert await local.get(first + PIECES, **collected) == 404
         await local.install(second)
         assert local.index.file_bytes == SIZE, "honest peers learn the new nonce"
@@ -165,9 +181,9 @@ def test_the_peer_port_does_not_answer_calls_by_url(run: Run) -> None:
 
     async def scenario(local: LocalNetwork) -> None:
         node = local.nodes[url := await local.node()]
-        node.peers.local.url = lambda: url
+        node.features.peers.network.local.url = lambda: url
         assert await local.get(url + HELLO, **{"dpip-url": ""}) != 404
-        port = f"http://127.0.0.1:{node.peers.local.port}"
+        port = f"http://127.0.0.1:{node.features.peers.network.local.port}"
         assert await local.get(port + HELLO, **{"dpip-url": ""}) == 404
 
     run(scenario)

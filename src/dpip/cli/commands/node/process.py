@@ -69,10 +69,11 @@ def run(args: argparse.Namespace) -> int:
     flags = settings_in(args)
     config = settings.load(flags)
     if args.action == "run":
+        from dpip.compose import build  # noqa: PLC0415 - slow
         from dpip.node.admin.settings import Launch  # noqa: PLC0415 - slow
         from dpip.node.run import run as run_node  # noqa: PLC0415 - slow
 
-        return run_node(config, Launch(flags, args.background))
+        return run_node(config, Launch(flags, args.background), build)
     if args.action == "start":
         return _start(config, flags, as_json=args.json)
     if args.action == "restart":
@@ -103,9 +104,10 @@ def _logs(home: Path, count: int, *, follow: bool) -> int:
 
 
 def _recover(home: Path, *, as_json: bool) -> int:
+    from dpip.compose import RECOVERY_STEPS  # noqa: PLC0415 - slow
     from dpip.node.recovery import recover  # noqa: PLC0415 - slow
 
-    if (found := recover(home)) is None:
+    if (found := recover(home, RECOVERY_STEPS)) is None:
         print_result({"recovered": None}, "Nothing to recover", as_json=as_json)
         return 0
     counts = asdict(found)

@@ -80,7 +80,7 @@ def _collect(args: argparse.Namespace) -> int:
         opened(config.home) as archives,
     ):
         limit = limit_of(databases, _size_limit(config))
-        private, catalog = databases.private.listed_hashes(), databases.catalog
+        private, catalog = databases.state.listed_upload_hashes(), databases.catalog
         released = _released(catalog, archives, private, deleted=args.deleted, grace=grace)
         if args.cache:
             released |= _fetched(archives, private)

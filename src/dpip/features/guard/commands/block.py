@@ -29,7 +29,7 @@ from dpip.features.guard.rules import (
     moment,
     short_line,
 )
-from dpip.features.guard.store import RulingLog
+from dpip.features.guard.store import RulingLog, add_ruling
 from dpip.home import Home
 from dpip.resolver.popular_names import PROJECTS
 from dpip.store.databases import Databases
@@ -99,7 +99,7 @@ def _check_blocked(subject: Subject, home: Path) -> None:
 
 def _add(ruling: Ruling, home: Path) -> list[str]:
     action, subject, until = ruling.action, ruling.subject, ruling.until
-    changes.change(home, changes.add_ruling, ruling=msgspec.to_builtins(ruling))
+    changes.change(home, add_ruling, ruling=msgspec.to_builtins(ruling))
     lines = [f"{action.capitalize()}ed {subject}" + (f" until {moment(until)}" if until else "")]
     if action is not Action.ALLOW:
         if (admin := Admin.find(home)) is None:

@@ -108,7 +108,7 @@ class Scan:
         self, databases: Databases, contents: Archives, run: Run, *, share: float, repair: bool
     ) -> None:
         self._catalog = databases.catalog
-        self._uploads = frozenset(databases.private.listed_hashes())
+        self._uploads = frozenset(databases.state.listed_upload_hashes())
         self._is_mirror = databases.home.mirror_config.is_file()
         self._contents = contents
         self._run = run

@@ -143,7 +143,7 @@ class BlockedNodes:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._nodes = frozenset(state.blocked_nodes())
+        self._nodes = frozenset(node for (node,) in state.read("SELECT node FROM blocked_nodes"))
 
     def __contains__(self, node: object) -> bool:
         """Return whether a node is blocked, by its key."""
@@ -151,12 +151,12 @@ class BlockedNodes:
 
     def add(self, node: KoiNetNode) -> None:
         """Block a node durably."""
-        self._state.block_node(node.id)
+        self._state.write("INSERT OR IGNORE INTO blocked_nodes VALUES (?)", node.id)
         self._nodes |= {node.id}
 
     def remove(self, node: KoiNetNode) -> None:
         """Unblock a node."""
-        self._state.unblock_node(node.id)
+        self._state.write("DELETE FROM blocked_nodes WHERE node=?", node.id)
         self._nodes -= {node.id}
 
 

@@ -24,6 +24,7 @@ from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes
+from dpip.features.private import changes as private_changes
 from dpip.simple.names import normalize
 from dpip.store.databases import Databases
 
@@ -114,31 +115,35 @@ def run(args: argparse.Namespace) -> int:
     action = f"token {args.token_action}" if args.action == "token" else args.action
     if action in {"list", "token list"}:
         with Databases(home) as databases:
-            (_list if action == "list" else _list_tokens)(databases.private, as_json=args.json)
+            (_list if action == "list" else _list_tokens)(
+                PrivatePackages(databases.state), as_json=args.json
+            )
     elif action == "log":
         with Databases(home) as databases:
-            _log(databases.private, args.project, as_json=args.json)
+            _log(PrivatePackages(databases.state), args.project, as_json=args.json)
     elif action == "token add":
         _add_token(home, args)
     elif action == "token remove":
-        changes.change(home, changes.remove_token, name_or_id=args.token)
+        changes.change(home, private_changes.remove_token, name_or_id=args.token)
         print_summary(f"Revoked the token {args.token}")
     elif action == "delete":
-        changes.change(home, changes.delete_upload, filename=args.filename, user=user)
+        changes.change(home, private_changes.delete_upload, filename=args.filename, user=user)
         print_summary(f"Deleted {args.filename}")
     else:
         reason = args.reason if action == "yank" else None
-        changes.change(home, changes.yank_upload, filename=args.filename, reason=reason, user=user)
+        changes.change(
+            home, private_changes.yank_upload, filename=args.filename, reason=reason, user=user
+        )
         print_summary(f"{action.capitalize()}ed {args.filename}")
     return 0
 
 
 def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelta | None) -> Any:
-    """Create a token that may upload some projects, or all for None; see `changes.add_token`."""
+    """Create a token that may upload some projects, or all for None; see `private_changes.add_token`."""
     now = datetime.now(UTC)
     return changes.change(
         home,
-        changes.add_token,
+        private_changes.add_token,
         name=name,
         projects=projects,
         now=f"{now:{_TIME}}",

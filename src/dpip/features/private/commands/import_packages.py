@@ -13,6 +13,7 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.ipc.admin import Admin
+from dpip.features.private.changes import yank_upload
 from dpip.features.private.import_sources import open_source
 from dpip.features.private.importing import (
     ImportTarget,
@@ -20,6 +21,7 @@ from dpip.features.private.importing import (
     choose_projects,
     import_lock,
 )
+from dpip.features.private.packages import PrivatePackages
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -68,10 +70,12 @@ async def _import(
                 raise NotRunning("the node has stopped", hint="run the import again")
 
         def yank(filename: str, reason: str) -> None:
-            changes.change(home, changes.yank_upload, filename=filename, reason=reason, user=user)
+            changes.change(home, yank_upload, filename=filename, reason=reason, user=user)
 
         scratch = databases.home.partial_downloads.absolute()
-        target = ImportTarget(databases.private, scratch, config.max_file_size, accept, yank)
+        target = ImportTarget(
+            PrivatePackages(databases.state), scratch, config.max_file_size, accept, yank
+        )
         with Progress("importing files") as progress:
             return await PackageImporter(source, target, progress.show).run(
                 names, dry_run=args.dry_run

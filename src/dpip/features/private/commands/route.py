@@ -13,6 +13,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import changes
+from dpip.features.private.packages import PrivatePackages
 from dpip.simple.routing import PRIVATE, TEAM
 from dpip.store.databases import Databases
 
@@ -48,7 +49,9 @@ def run(args: argparse.Namespace) -> int:
         print_summary(f"Removed the route of {args.pattern}")
     else:
         with Databases(home) as databases:
-            routes = databases.state.routes() | dict.fromkeys(databases.private.projects(), PRIVATE)
+            routes = databases.state.routes() | dict.fromkeys(
+                PrivatePackages(databases.state).projects(), PRIVATE
+            )
             routes |= dict.fromkeys(databases.state.overridden(), TEAM)
         shown = {pattern: without_credentials(routes[pattern]) for pattern in sorted(routes)}
         table = Table(("projects", "source"), list(shown.items()))

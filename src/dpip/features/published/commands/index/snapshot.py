@@ -15,6 +15,8 @@ from dpip.cli.output import Progress
 from dpip.cli.text import printable
 from dpip.client import changes
 from dpip.features.prefetch import prefetch, projects
+from dpip.features.private.changes import add_upload
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import kubo
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.snapshot import SnapshotFile, blocks_of, make_snapshot, write_car
@@ -210,7 +212,7 @@ def import_file(config: Settings, args: argparse.Namespace) -> str:
             file = each.file
             changes.change(
                 config.home,
-                changes.add_upload,
+                add_upload,
                 path=str(each.path.absolute()),
                 project=file.project,
                 filename=file.filename,
@@ -240,7 +242,9 @@ def _check_private(
             hint="import it into a home that is not a member of the team",
         )
     for each in private:
-        databases.private.check_file(each.file.project, each.file.filename, each.file.sha256)
+        PrivatePackages(databases.state).check_file(
+            each.file.project, each.file.filename, each.file.sha256
+        )
 
 
 def _summary(files: Sequence[SnapshotFile]) -> str:

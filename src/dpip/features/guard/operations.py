@@ -1,0 +1,74 @@
+"""What commands ask and tell the guard of a running node."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip.features.guard.rules import Subject
+from dpip.features.guard.store import add_ruling
+
+if TYPE_CHECKING:
+    from dpip.features.guard.rules import Notice
+    from dpip.features.guard.service import GuardService
+    from dpip.node.admin.application import Operations
+    from dpip.node.admin.operations import StateChanges
+
+
+class GuardOperations:
+    """The operations of the admin API. A subject is text, as in `dpip block`."""
+
+    def __init__(self, service: GuardService, changes: StateChanges) -> None:
+        self._state = changes
+        self._service = service
+
+    @property
+    def questions(self) -> Operations:
+        """Those that change nothing, by name."""
+        return {
+            "guard_status": self._service.status,
+            "explain": self.explain,
+            "is_private": self.is_private,
+            "warnings": self.warnings,
+            "blocked_in": self.blocked_in,
+            "has_blocks": self.has_blocks,
+        }
+
+    @property
+    def changes(self) -> Operations:
+        """The others, by name."""
+        return {
+            "blocked_among": self.blocked_among,  # too long for a GET
+            "set_locked_hashes": self._service.set_locked_hashes,
+            **self._state.operation(add_ruling),
+        }
+
+    async def explain(self, subject: str) -> dict[str, Any]:
+        """Return the decisions, alarms and advisories about a subject."""
+        return await self._service.explain(Subject.parse(subject))
+
+    async def is_private(self, subject: str) -> bool:
+        """Return whether a subject does not come from upstream."""
+        return await asyncio.to_thread(self._service.is_private, Subject.parse(subject))
+
+    async def warnings(self, since: str, client: str) -> dict[str, Any]:
+        """Return the warnings about files that the caller got since a time of `time.time`."""
+        age = time.time() - float(since)
+        began, served = time.monotonic() - age, self._service.guard.warnings
+        found = [notice for at, to, notice in served if at >= began and to == client]
+        return {"warnings": found, "has_rules": self._service.policy.has_rules}
+
+    async def blocked_in(self, folder: str) -> list[Notice]:
+        """Return the blocks of what is installed in an environment."""
+        return await asyncio.to_thread(self._service.watch.blocked_in, Path(folder))
+
+    async def has_blocks(self) -> bool:
+        """Return whether rulings or feeds may block a release."""
+        return self._service.policy.has_blocks
+
+    async def blocked_among(self, releases: list[list[str]]) -> list[str]:
+        """Return the projects of those releases that are blocked; each is a name and a version."""
+        notices = await asyncio.to_thread(self._service.watch.blocked_among, releases)
+        return sorted({notice.project for notice in notices})

@@ -1,0 +1,74 @@
+"""The guard's answers to what the core asks before a package leaves the node."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from dpip.features.guard.rules import WITHHELD
+from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
+from dpip.node.rules import ReleaseRules
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from dpip.features.guard.catalogs import Guards
+    from dpip.features.guard.serving import BlockedContent
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.simple.server.file_responses import FileHandler
+    from dpip.simple.server.responses import Handler
+
+
+class GuardRules(ReleaseRules):
+    """Blocks and the cooldown. `on_reload` is awaited when the rules may have changed."""
+
+    def __init__(
+        self, guards: Guards, content: BlockedContent, on_reload: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._guards = guards
+        self._policy = guards.main.policy
+        self._content = content
+        self._on_reload = on_reload
+
+    @property
+    def has_any(self) -> bool:
+        """Whether there is a cooldown, or anything that may block a release."""
+        return self._policy.has_rules
+
+    async def wait_until_loaded(self) -> None:
+        """Wait until a new node has tried to load its malware feeds."""
+        await self._policy.wait_for_feeds()
+
+    async def reload(self) -> None:
+        """Apply changed rulings and feeds."""
+        await asyncio.to_thread(self._policy.reload)
+        await self._on_reload()
+
+    def concern(self, index_url: str, name: str) -> bool:
+        """Return whether a cooldown, a block or a feed may withhold a file of a project."""
+        return bool(self._guards.of(index_url).rules(name))
+
+    async def withheld_files(self, name: str) -> list[str]:
+        """Return the names of the withheld files; "" stands for all of a blocked project."""
+        notices = await asyncio.to_thread(self._guards.main.decisions, name)
+        return [notice.filename for notice in notices if notice.kind in WITHHELD]
+
+    async def check_file(self, key: str, filename: str) -> None:
+        """Raise PackageBlocked for a blocked file."""
+        await self._guards.main.check(key, filename)
+
+    async def check_filename(self, filename: str) -> None:
+        """Raise PackageBlocked if a file of this name is blocked."""
+        await asyncio.to_thread(self._guards.check_filename, filename)
+
+    def guard_files(self, index_url: str, serve: FileHandler) -> FileHandler:
+        """Return `serve` without the blocked files."""
+        return GuardedFiles(serve, self._guards.of(index_url)).answer
+
+    def guard_blocks(self, blocks: Blockstore) -> Blockstore:
+        """Return a block store without the blocks of blocked files."""
+        return GuardedBlockstore(blocks, self._content)
+
+    def guard_gateway(self, serve: Handler, forget: Callable[[], None]) -> Handler:
+        """Return a handler that says why a block is refused."""
+        return self._content.wrap(serve, forget)

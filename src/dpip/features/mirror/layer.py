@@ -1,0 +1,59 @@
+"""The rules of a mirror in a running node, as a layer over upstream's pages."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.features.mirror.mirrored_pages import MirroredPages
+from dpip.node.index import UpstreamLayer
+from dpip.node.monitoring.refusals import Explainer, Refusal
+from dpip.simple.repository import ProjectNotFound
+
+if TYPE_CHECKING:
+    from dpip.cache.protocols import PageFetcher
+    from dpip.node.core import NodeCore
+
+
+class MirrorLayer(UpstreamLayer, Explainer):
+    """Filters pages while the home has a `mirror.toml`, which may come and go at any time."""
+
+    def __init__(self, core: NodeCore) -> None:
+        self._core = core
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the home has the rules of a mirror."""
+        return self._core.stored.home.mirror_config.is_file()
+
+    @property
+    def hides_files(self) -> bool:
+        """Whether it has: what a rule excludes must not come from the host either."""
+        return self.is_active
+
+    def with_pages(self, pages: PageFetcher) -> PageFetcher:
+        """Return pages without the files that the rules exclude."""
+        core = self._core
+        return MirroredPages(pages, core.settings.home, core.stored.catalog, core.files.metadata_of)
+
+    async def excluded(self, name: str) -> Refusal | None:
+        """Return the rule of a mirror that excludes a project, or most of its missing files."""
+        if not self.is_active or self._core.index.is_private(name):
+            return None
+        pages = self.with_pages(self._core.pages.nearest)
+        left_out: Counter[str] = Counter()
+        with contextlib.suppress(DpipError, TimeoutError):
+            try:
+                # A stored page does not tell what is missing from it.
+                async with asyncio.timeout(self._core.settings.timeouts.refusal_reason):
+                    left_out.update((await pages.fetch(name)).left_out.values())
+            except ProjectNotFound as error:
+                return Refusal(name, error.slug, error.message, error.hint) if error.hint else None
+        for reason, _ in left_out.most_common(1):
+            message = f"the rules of this mirror exclude {left_out.total()} files of {name}"
+            hint = "see mirror.toml in the home of the node"
+            return Refusal(name, "excluded-by-rule", f"{message} ({reason})", hint)
+        return None

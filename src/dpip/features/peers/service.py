@@ -1,0 +1,224 @@
+"""Peers in a running node: the KOI-net node, transfers, and the peer port."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+from prometheus_client.core import GaugeMetricFamily
+
+from dpip.features.peers.access import PeerAccess
+from dpip.features.peers.configuration import peer_config
+from dpip.features.peers.discovery.koi import PeerGraph
+from dpip.features.peers.koi_node import KoiNode
+from dpip.features.peers.network import PeerNetwork
+from dpip.features.peers.news.database import PeerDatabase
+from dpip.features.peers.news.trust import Trust
+from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
+from dpip.features.peers.transfer.deltas import Recipes
+from dpip.features.peers.transfer.exchange import PeerExchange
+from dpip.features.peers.transfer.server import PeerServer
+from dpip.node.access.policy import Access, Route
+from dpip.node.monitoring.refusals import Explainer, Refusal
+from dpip.node.routing import AND_BELOW
+from dpip.node.service import Service
+from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, cluster_sender, forget_senders
+from koinode.signing import key_id
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from concurrent.futures import Future
+
+    from prometheus_client import Metric
+
+    from dpip.features.peers.koi_node import KoiConnection
+    from dpip.features.peers.news.index_heads import IndexHeads
+    from dpip.features.peers.peer import PeerStatus
+    from dpip.ipfs.unixfs.files import Extent
+    from dpip.node.admin.application import Operations
+    from dpip.node.core import NodeCore
+    from dpip.node.rules import ReleaseRules
+    from dpip.settings import Settings
+    from koinode import KnowledgeHandler
+
+
+def peer_graph(settings: Settings, koi: KoiConnection) -> PeerGraph:
+    """Return what finds peers in the KOI network, once the node has joined it."""
+    return PeerGraph(
+        koi.get_node,
+        settings.peer_networks,
+        is_trusted=Trust.from_settings(settings.trusted_nodes).trusts,
+        has_contact=bool(settings.first_contact),
+    )
+
+
+class PeersService(Service, Explainer):
+    """A node among its peers. Raises UsageError for an invalid setting.
+
+    The keyword arguments are what other features tell peers or take from them: `rules` say which
+    files are blocked, and `verdicts` handles news of blocks. `heads` are those of published
+    indexes, and `leaves` returns the leaves of a file's CID if such an index has the file.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        koi: KoiConnection,
+        graph: PeerGraph,
+        *,
+        rules: ReleaseRules,
+        verdicts: KnowledgeHandler,
+        heads: IndexHeads,
+        leaves: Callable[[str], Awaitable[list[Extent]]],
+    ) -> None:
+        settings, stored = core.settings, core.stored
+        self._core = core
+        self._config = peer_config(settings, core.index, stored.state, heads)
+        self._cluster_secret = settings.cluster_secret
+        # The settings may have changed since the last run. A full disk must not stop the node.
+        self._forget_untrusted().exception()
+        self.network = PeerNetwork(graph, settings.timeouts)
+        self._recipes = Recipes(stored.leaves, core.access.public_blocks.has)
+        shared = PeerAccess(stored, core.index, rules.check_file)
+        self.exchange = PeerExchange(
+            self.network,
+            shared,
+            self._recipes,
+            traffic=core.traffic,
+            folder=stored.home.fleet,
+            leaves=leaves,
+        )
+        server = PeerServer(self.network, self.exchange.contents, shared, self._recipes)
+        self.port = PeerPort(settings, self.network, server.on_peer_port)
+        self.koi_node = KoiNode(
+            self._config,
+            PeerDatabase(stored.home.peer_database),
+            koi,
+            catalog=stored.catalog,
+            pages=core.pages.upstream,
+            verdicts=verdicts,
+            timeouts=settings.timeouts,
+        )
+        self.routes = [
+            Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: self.koi_node.answer),
+            Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: server.answer),
+        ]
+        self.live_settings = {LIVE_SETTINGS: self.apply_settings}
+        self.questions: Operations = {"key": self.key}
+        self.changes: Operations = {
+            "add_peer": self.add_peer,
+            "remove_peer": self.remove_peer,
+            "forget_object": self.forget_object,
+        }
+
+    def start(self, url: str) -> None:
+        """Start looking for peers, and join the KOI network."""
+        supervisor = self._core.supervisor
+        supervisor.start("peer discovery", self.port.run)
+        supervisor.start("peers", lambda: self.join_network(url))
+        supervisor.include(lambda: self.koi_node.problems)
+
+    async def join_network(self, url: str) -> None:
+        """Take part in the KOI network until cancelled; `url` is the address of this node."""
+        async with self.koi_node.join(url) as work:
+            await self._core.supervisor.together(work)
+
+    async def aclose(self) -> None:
+        """Close all connections, and the peer database."""
+        await self.network.aclose()
+        self._recipes.close()
+        await asyncio.to_thread(self.koi_node.close)
+
+    # Trust
+
+    def apply_settings(self, settings: Settings) -> None:
+        """Look for peers again, after one of `LIVE_SETTINGS` has changed."""
+        self.port.apply(settings)
+        self._cluster_secret = settings.cluster_secret
+        self._forget_untrusted()
+
+    def _forget_untrusted(self) -> Future[None]:
+        """Delete the pages from a former cluster, and from peers that are no longer trusted."""
+        cluster = cluster_sender(self._cluster_secret) if self._cluster_secret else None
+
+        def is_trusted(sender: str) -> bool:
+            if sender.startswith(PEER_SENDER):
+                return self._config.trust.believes(sender.removeprefix(PEER_SENDER))
+            # The team decides about the pages from its node.
+            return sender == cluster or sender.startswith(TEAM_SENDER)
+
+        return forget_senders(self._core.stored.catalog, is_trusted)
+
+    # The operations of `dpip peers`. Those that change something return the RID that it was about.
+
+    async def key(self) -> str:
+        """Return the hash of this node's key."""
+        return key_id((await self.koi_node.key()).public_text)
+
+    async def add_peer(self, argument: str) -> str:
+        """Connect to a peer."""
+        return await asyncio.to_thread((await self.koi_node.commands()).add, argument)
+
+    async def remove_peer(self, argument: str) -> str:
+        """Disconnect from a peer, and forget the pages that it has sent."""
+        rid = await asyncio.to_thread((await self.koi_node.commands()).remove, argument)
+        await asyncio.wrap_future(self._forget_untrusted())
+        return rid
+
+    async def forget_object(self, argument: str) -> str:
+        """Delete an object of the KOI network, here and from all peers."""
+        return await asyncio.to_thread((await self.koi_node.commands()).forget, argument)
+
+    # Reports
+
+    def report(self) -> list[PeerStatus]:
+        """Return all known peers."""
+        return self.network.report(self.koi_node.delivery_problems())
+
+    def health(self, *, for_owner: bool) -> dict[str, Any]:
+        """Return the number of peers, and what has come from them."""
+        traffic, peers = self._core.traffic, self.report()
+        total = traffic.total
+        found = {
+            "peers": len(peers),
+            "peers_failing": sum(bool(peer.problem) for peer in peers),
+            "files_from_peers": total["peer_files"],
+            "bytes_from_peers": total["peers"],
+            "peer_bytes_received": total["peer_received"],
+            "files_from_deltas": total["delta_files"],
+            "bytes_from_deltas": total["delta_size"],
+            "delta_bytes_received": total["delta_received"],
+            "bytes_saved_by_deltas": traffic.saved_by_deltas,
+            "bytes_wasted": total["peer_wasted"],
+            "hash_mismatches": total["hash_mismatches"],
+        }
+        return {**found, "peer_list": list(map(asdict, peers))} if for_owner else found
+
+    async def metrics(self) -> list[Metric]:
+        """Return the same as metrics."""
+        total, peers = self._core.traffic.total, self.report()
+        failing = sum(bool(peer.problem) for peer in peers)
+        values = {
+            "dpip_peers": ("Known peers, as `dpip peers` lists them.", len(peers)),
+            "dpip_peers_failing": ("Peers whose last request failed.", failing),
+            "dpip_peer_files": ("Files downloaded from peers.", total["peer_files"]),
+            "dpip_peer_received_bytes": ("Bytes transferred for them.", total["peer_received"]),
+            "dpip_peer_wasted_bytes": ("Bytes from peers that were wasted.", total["peer_wasted"]),
+            "dpip_peer_hash_mismatches": ("Wrong files from peers.", total["hash_mismatches"]),
+            "dpip_delta_files": ("Files rebuilt from deltas.", total["delta_files"]),
+            "dpip_delta_bytes": ("Size of the files rebuilt from deltas.", total["delta_size"]),
+            "dpip_delta_received_bytes": ("Bytes transferred for them.", total["delta_received"]),
+        }
+        return [GaugeMetricFamily(name, text, value) for name, (text, value) in values.items()]
+
+    def improve(self, refusal: Refusal) -> Refusal:
+        """Say if a missing project is known to a peer that is not trusted."""
+        name = refusal.project
+        if not refusal.is_missing or self._core.index.is_private(name):
+            return refusal
+        if (peer := self.koi_node.untrusted_peer(name)) is None:
+            return refusal
+        message = f"{refusal.message}; {peer} has {name}, but is not trusted"
+        hint = "if you trust this peer, add it to the setting trusted_nodes"
+        return Refusal(name, "peer-not-trusted", message, hint)

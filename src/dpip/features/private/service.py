@@ -1,0 +1,114 @@
+"""Private packages in a running node: their pages, uploads, tokens and operations."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.features.private import changes
+from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages
+from dpip.features.private.uploads import PrivateUploads
+from dpip.node.access.policy import Access, Route
+from dpip.node.index import NamedSource
+from dpip.node.routing import AND_BELOW
+from dpip.node.service import Service
+from dpip.simple.routing import PRIVATE
+from dpip.simple.server.integrity import ProvenanceResponses
+from dpip.simple.server.requests import GET
+from dpip.simple.server.upload_server import UploadServer
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from dpip.node.access.policy import Endpoint, View
+    from dpip.node.admin.application import Operations
+    from dpip.node.core import NodeCore
+
+PAGE_AGE = 1.0
+"""Seconds for which the page of a private package is served without reading it again."""
+POLICY = FreshnessPolicy(
+    max_age=PAGE_AGE, max_absent_age=0, first_delay=0.1, max_delay=PAGE_AGE, is_local=True
+)
+"""The pages are made in the home, so they are cheap to read again."""
+
+
+class PrivateService(Service):
+    """The private packages of a node."""
+
+    def __init__(self, core: NodeCore) -> None:
+        self._core = core
+        self.packages = PrivatePackages(core.stored.state)
+        self.source = NamedSource(PRIVATE, PrivatePages(self.packages), POLICY)
+        self.routes = [
+            Route("/integrity/{filename}", GET, Access.PROJECTS, self._attestations),
+            Route(f"/legacy{AND_BELOW}", None, Access.OWN_LOGIN, self._upload_server),
+        ]
+        operation = core.changes.operation
+        self.changes: Operations = {
+            "import_project": self.import_project,
+            **operation(changes.add_token),
+            **operation(changes.remove_token),
+            # These return the project whose page they have changed.
+            **operation(changes.add_upload, then=self._refresh),
+            **operation(changes.yank_upload, then=self._refresh),
+            **operation(changes.delete_upload, then=self._refresh),
+        }
+
+    @cached_property
+    def uploads(self) -> PrivateUploads:
+        """What stores uploads. It is made at its first use, when the node has its `source`."""
+        core = self._core
+        return PrivateUploads(
+            private=self.packages,
+            archives=core.stored.contents.files,
+            catalog=core.stored.catalog,
+            routes=core.index.routes,
+            pages_of=core.pages.of_source,
+            on_route_change=core.index.routes.reload,
+            private_files=core.index.private_files,
+            on_use=core.stored.contents.touch,
+        )
+
+    def is_token(self, secret: str) -> bool:
+        """Return whether a secret is that of a valid token. Every token may read."""
+        return self.packages.grant(secret) is not None
+
+    def start(self, url: str) -> None:
+        """Update the pages of uploads, which commands may have changed while no node ran."""
+        self._core.supervisor.start("private packages", self.reload)
+
+    async def reload(self) -> None:
+        """Update the pages of all uploaded projects."""
+        for name in await asyncio.to_thread(self.packages.projects):
+            await self._refresh(name)
+
+    async def import_project(
+        self, name: str, files: list[dict[str, Any]], source: str, user: str
+    ) -> AsyncIterator[Any]:
+        """Store and list the `ImportedFile`s of a project. Yields once, when that is done."""
+
+        async def accept() -> None:
+            imported = msgspec.convert(files, list[ImportedFile])
+            await self.uploads.accept_project(name, imported, source, user)
+            await self._core.changes.reload_rules()
+
+        # If the command is interrupted, what was listed must still be applied.
+        await asyncio.shield(accept())
+        yield {"done": True}
+
+    async def _refresh(self, name: str) -> None:
+        # The team's page may have taken the place of an uploaded project.
+        if self._core.index.routes().source_of(name) == PRIVATE:
+            await self._core.pages.of_source(PRIVATE).refresh(name)
+
+    def _upload_server(self, _: View) -> Endpoint:
+        scratch, limit = self._core.stored.contents.files.scratch, self._core.settings.max_file_size
+        return UploadServer(self.packages, self.uploads, scratch, max_file_size=limit).answer
+
+    def _attestations(self, view: View) -> Endpoint:
+        of_uploads = self.packages.attestations if view.is_reader else lambda _: None
+        return ProvenanceResponses(of_uploads, self._core.provenances.get).of_upload

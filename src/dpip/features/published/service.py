@@ -1,0 +1,153 @@
+"""IPFS in a running node: the gateway, followed indexes, IPNS records and an IPFS daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from functools import cache, partial
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dpip.features.peers.news.index_heads import IndexHeads
+from dpip.features.published import content_routing, ipfs_content
+from dpip.features.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
+from dpip.features.published.indexes import ipns_names
+from dpip.features.published.keep_tasks import KEEP_INTERVAL, Keeping
+from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
+from dpip.features.published.layer import FollowedLayer
+from dpip.features.published.republish import RENEWAL_INTERVAL, renew
+from dpip.home import Home
+from dpip.ipfs.gateway.server import GatewayServer
+from dpip.ipfs.names.dnslink import DnsLinks
+from dpip.ipfs.names.keys import parse_name
+from dpip.node.access.policy import Access, Route
+from dpip.node.lifecycle import RELOAD_INTERVAL
+from dpip.node.routing import AND_BELOW
+from dpip.node.service import Service
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.features.peers.discovery.koi import PeerGraph
+    from dpip.ipfs.cid import CID
+    from dpip.node.access.policy import View
+    from dpip.node.core import NodeCore
+    from dpip.settings import Settings
+    from dpip.simple.server.responses import Handler
+
+log = logging.getLogger(__name__)
+FOLLOWED_HINT = "Run `dpip index refresh --wait`, or name another gateway with `dpip index use`."
+
+
+class PublishedService(Service):
+    """Raises UsageError for an invalid followed index."""
+
+    def __init__(self, core: NodeCore, graph: PeerGraph) -> None:
+        settings, stored, access = core.settings, core.stored, core.access
+        self._core = core
+        self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
+        self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
+        self.followed = FollowedLayer(core, graph)
+        self._keeping = Keeping()
+        self.heads = IndexHeads(
+            ipfs_content.records(settings),
+            lambda: head_names(self.followed.following.settings),
+            time.time_ns,
+        )
+        """The heads that this node tells its peers about, and takes from them."""
+        self._routing = content_routing.routing(
+            settings, access.reader_blocks, access.public_blocks, self.heads.is_followed
+        )
+        # One gateway for each view, whichever path or host leads to it.
+        self.gateway = cache(self._gateway)
+        self.routes = [
+            Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self.gateway),
+            Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self.gateway),
+            Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, self._router),
+        ]
+
+    def start(self, url: str) -> None:
+        """Start the background tasks, and tell IPFS clients that this node is at `url`."""
+        settings, supervisor = self._core.settings, self._core.supervisor
+        provider = content_routing.own_provider(settings, urlsplit(url).port or settings.port)
+        if provider is None:
+            log.warning("peers cannot find the address of this node: set public_url")
+        self._routing.set_provider(provider)
+        supervisor.start("IPNS renewal", self._renew_records, every=RENEWAL_INTERVAL)
+        supervisor.start("changes of followed indexes", self._apply_changes, every=RELOAD_INTERVAL)
+        self.followed.following.start_search()
+        self._core.downloader.after_storing(self._keeping.note_download)
+        supervisor.include(
+            lambda: {"followed indexes": self.followed.following.problem()}, FOLLOWED_HINT
+        )
+        self._watch_followed_indexes()
+        if (kubo := self.kubo) is not None:
+            sync = partial(asyncio.to_thread, kubo.sync, if_due=True)
+            supervisor.start("IPFS daemon", sync, every=SYNC_INTERVAL)
+            supervisor.include(lambda: {"IPNS over PubSub": kubo.problem})
+
+    async def aclose(self) -> None:
+        """Stop keeping indexes, and close all connections."""
+        await asyncio.to_thread(self._keeping.close)
+        await self.followed.aclose()
+        if self.kubo is not None:
+            await asyncio.to_thread(self.kubo.close)
+
+    async def _apply_changes(self) -> None:
+        """Catch up with `dpip index use`, which changes the setting while the node runs."""
+        self._watch_followed_indexes()
+        if self.kubo is not None:
+            await asyncio.to_thread(self.kubo.follow, self.followed.following.settings)
+
+    def _watch_followed_indexes(self) -> None:
+        """Start the tasks for followed indexes once there are any."""
+        start, followed = self._core.supervisor.start, self.followed
+        if not followed.is_active or "index heads" in self._core.supervisor.tasks:
+            return
+        pages = self._core.pages.upstream
+        start("changes of indexes", lambda: followed.following.compare(pages), every=HEAD_INTERVAL)
+        start("index heads", self._refresh_heads, every=REFRESH_INTERVAL)
+        for name, keep, every in (
+            ("used projects of indexes", self._keeping.keep_used, KEEP_INTERVAL),
+            ("whole indexes", self._keeping.keep_whole, RELOAD_INTERVAL),
+        ):
+            work = partial(keep, lambda: followed.following)
+            start(name, work, every=every, longest_pause=REFRESH_INTERVAL)
+
+    async def _refresh_heads(self) -> None:
+        if not self._core.settings.offline:
+            await self.followed.following.refresh()
+
+    async def _renew_records(self) -> None:
+        await asyncio.to_thread(
+            renew, self._core.settings, self._core.stored.blocks, time.time_ns()
+        )
+
+    def _router(self, view: View) -> Handler:
+        return self._routing.router(for_reader=view.is_reader).answer
+
+    def _gateway(self, view: View) -> Handler:
+        settings = self._core.settings
+
+        def file_url(root: CID) -> str | None:
+            archive = self._core.stored.contents.published_as(root)
+            return None if archive is None else f"/files/{archive.sha256}/{archive.filename}"
+
+        gateway = GatewayServer(
+            view.blocks,
+            ipfs_content.records(settings),
+            dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
+            other_url=file_url,
+        )
+        self._core.access.block_caches.append(gateway.forget)
+        return gateway.answer
+
+
+def head_names(settings: Settings) -> Iterator[CID]:
+    """Yield the IPNS names of the indexes that a home publishes or follows."""
+    names = Home(settings.home).published_names()
+    if settings.followed_indexes:
+        names += ipns_names(settings.followed_indexes)
+    for name in dict.fromkeys(names):
+        yield parse_name(name)

@@ -1,0 +1,172 @@
+"""A team in a running node: as a member, and as the node that members ask."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from dataclasses import replace
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.base.invitation import Invitation
+from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.features.guard.rules import Subject
+from dpip.features.team import protocol
+from dpip.features.team.client import TeamClient
+from dpip.features.team.members import SAVE_INTERVAL, Members
+from dpip.features.team.membership import Membership
+from dpip.features.team.server import TeamServer
+from dpip.features.team.sources import TeamIndex, TeamSource
+from dpip.features.team.stored_rules import Teams
+from dpip.node.access.policy import Access, Route
+from dpip.node.index import NamedSource
+from dpip.node.monitoring.refusals import Explainer
+from dpip.node.relay.errors import NotOnThisIndex
+from dpip.node.service import Service
+from dpip.simple.routing import TEAM
+from dpip.simple.server.requests import POST
+from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from dpip.features.guard.service import GuardService
+    from dpip.features.guard.watch import Holding
+    from dpip.node.access.policy import Endpoint, View
+    from dpip.node.admin.application import Operations
+    from dpip.node.core import NodeCore
+    from dpip.node.monitoring.refusals import Refusal
+    from dpip.settings import Settings
+    from dpip.store.databases import Databases
+    from koinode.signing import PrivateKey
+
+PAGE_POLICY = FreshnessPolicy(max_age=1.0, max_absent_age=0, first_delay=0, max_delay=0)
+"""For the team's names. While its node is away, asking for them fails at once."""
+
+
+def choose_team(settings: Settings, databases: Databases) -> None:
+    """Let only the team in the settings count: its stored rules, and the pages that it has sent.
+
+    Call it before the routing table is read.
+    """
+    key = Invitation.parse(settings.team).key if settings.team else ""
+    Teams(databases.state).choose(key)
+
+    def is_trusted(sender: str) -> bool:
+        return not sender.startswith(TEAM_SENDER) or sender == TEAM_SENDER + key
+
+    # A full disk must not stop the node.
+    forget_senders(databases.catalog, is_trusted).exception()
+
+
+class TeamService(Service, Explainer):
+    """Both sides of a team. `key` returns the node's key once it has started.
+
+    On a node that is no member, `index` and `membership` are None, and the lists are empty.
+    """
+
+    def __init__(
+        self, core: NodeCore, guard: GuardService, key: Callable[[], Awaitable[PrivateKey]]
+    ) -> None:
+        self._core = core
+        self._guard = guard
+        self._key = key
+        self.members = Members(core.stored.catalog, core.stop)
+        # Members believe only what the team's node has signed, so it signs refusals too.
+        self.routes = [
+            Route(protocol.PATH, POST, Access.OWN_LOGIN, self._server, refuses_logins=True)
+        ]
+        self.questions: Operations = {"team": self.status, "who_has": self.who_has}
+        self.index: TeamIndex | None = None
+        self.membership: Membership | None = None
+        self.page_sources: list[NamedSource] = []
+        self.page_copies: list[TeamIndex] = []
+        self.file_sources: list[TeamSource] = []
+        self.before_packages: list[Callable[[], Awaitable[None]]] = []
+        if core.settings.team:
+            self._join(Invitation.parse(core.settings.team))
+
+    def _join(self, invitation: Invitation) -> None:
+        core, settings = self._core, self._core.settings
+        self.index = index = TeamIndex(TeamClient(invitation, settings))
+        self.membership = Membership(
+            index.client,
+            Teams(core.stored.state),
+            core.changes.reload_rules,
+            self.holdings_for_team,
+            _machine(settings),
+            timeouts=settings.timeouts,
+        )
+        self.page_sources.append(NamedSource(TEAM, index, PAGE_POLICY, files=index, url=index.url))
+        self.page_copies.append(index)
+        self.file_sources.append(TeamSource(index, core.index.is_private))
+        self.before_packages.append(self.membership.require_rules)
+
+    def start(self, url: str) -> None:
+        """Start the background tasks."""
+        supervisor = self._core.supervisor
+        supervisor.start("guard: members", self.members.save, every=SAVE_INTERVAL)
+        if self.membership is not None:
+            supervisor.start("rules of the team", self.membership.follow)
+
+    async def aclose(self) -> None:
+        """Save who was seen, and close the connection to the team's node."""
+        await self.members.save()
+        if self.membership is not None:
+            await self.membership.aclose()
+        if self.index is not None:
+            await self.index.client.aclose()
+
+    async def status(self) -> dict[str, Any] | None:
+        """Return what commands say about the team (`status.py`); None if this is no member."""
+        if self.membership is None:
+            return None
+        overridden = await asyncio.to_thread(self._core.stored.state.overridden)
+        return await self.membership.status() | {"overridden": overridden}
+
+    async def holdings_for_team(self, subject: Subject) -> list[Holding]:
+        """Return the copies that the team may know of: not those of this home's own names."""
+        is_of_team = subject.name and self._guard.guard.source_of(subject.name) == TEAM
+        if not is_of_team and await asyncio.to_thread(self._guard.is_private, subject):
+            return []
+        return await self._guard.holdings(subject)
+
+    async def who_has(self, subject: str) -> dict[str, Any]:
+        """Return the copies here and at the members of this node's team, and who was silent."""
+        wanted = Subject.parse(subject)
+        of_members = await self.members.who_has(str(wanted))
+        answers = {f"member {name}": answer for name, answer in of_members.items()}
+        silent = {who: answer for who, answer in answers.items() if isinstance(answer, str)}
+        answers = {"": await self._guard.holdings(wanted), **dict(sorted(answers.items()))}
+        copies = [
+            {**msgspec.structs.asdict(holding), "url": who}
+            for who, answer in answers.items()
+            if not isinstance(answer, str)
+            for holding in answer
+        ]
+        return {"copies": copies, "answered": len(answers) - len(silent), "unanswered": silent}
+
+    def improve(self, refusal: Refusal) -> Refusal:
+        """Return the refusal of one of the team's names, with what to do about it."""
+        name, index = refusal.project, self.index
+        if index is None or self._core.index.routes().source_of(name) != TEAM:
+            return refusal
+        if refusal.error == NotOnThisIndex.slug:
+            return replace(
+                refusal, hint=f"name the team's index for it in the project: {index.url}"
+            )
+        if not index.client.is_connected:
+            message = f"{name} comes only from the team's node, but {refusal.message}"
+            return replace(refusal, message=message)
+        return refusal
+
+    def _server(self, _: View) -> Endpoint:
+        return TeamServer(self._core, self._guard, self.members, self._key).answer
+
+
+def _machine(settings: Settings) -> str:
+    """Return by what a member is known to its team. Several homes may be on one machine."""
+    return f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"

@@ -1,0 +1,166 @@
+"""A node as an ASGI application: the table of routes, and what holds for all requests."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dpip.client.changes import remove_route, set_route
+from dpip.node.access.access_control import AccessControl
+from dpip.node.access.policy import Access, Policy, Route, nothing_at
+from dpip.node.access.sessions import NodeProof, OpenPage
+from dpip.node.admin.application import AdminServer
+from dpip.node.admin.settings import LiveSettings
+from dpip.node.endpoints.packages import PackageHandlers
+from dpip.node.monitoring.metrics import Metrics, RequestStats
+from dpip.node.monitoring.monitor import RequestMonitor
+from dpip.node.monitoring.refusals import Refusals
+from dpip.node.monitoring.status import Status
+from dpip.node.relay.relay import Relay
+from dpip.node.routing import AND_BELOW, router
+from dpip.simple.server.legacy_json import JsonResponses
+from dpip.simple.server.page_responses import redirect_to_root
+from dpip.simple.server.requests import GET
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+    from starlette.responses import Response
+    from starlette.types import ASGIApp
+
+    from dpip.node.access.policy import Endpoint, View
+    from dpip.node.admin.application import Operations
+    from dpip.node.admin.settings import Launch
+    from dpip.node.core import NodeCore
+    from dpip.node.extensions import Extensions
+    from dpip.simple.server.responses import Handler
+
+
+class NodeApplication:
+    """Builds the handlers of a node. `asgi` answers for all its `routes`."""
+
+    def __init__(self, core: NodeCore, extensions: Extensions, launch: Launch) -> None:
+        self._core = core
+        self._extensions = extensions
+        self._stats = RequestStats(traffic=core.traffic)
+        self._policy = policy = Policy(
+            core.access,
+            core.owner,
+            core.pages,
+            core.files,
+            rules=extensions.rules,
+            remote_blocks=extensions.remote_blocks,
+            before_packages=extensions.before_packages,
+        )
+        self._packages = PackageHandlers(core, extensions.rules, policy.is_owner)
+        self._serve_file = policy.protect(Access.FILES, self._packages.archives)
+        self.relay = Relay(
+            core.settings,
+            core.index,
+            core.pages,
+            extensions.rules,
+            core.defaults,
+            files=core.files,
+            own=self._packages.host_paths(self._serve_file, policy.readers),
+            is_owner=policy.is_owner,
+            traffic=core.traffic,
+        )
+        self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes(launch))
+        self._stats.routes = frozenset(route.first_segment for route in self.routes)
+        self.asgi = self._asgi()
+
+    def _package_routes(self) -> list[Route]:
+        """Return the paths for package tools, each with its access rule."""
+        built = self._packages
+
+        def json_api(view: View) -> Endpoint:
+            return JsonResponses(view.pages).answer
+
+        def upstream(view: View) -> Endpoint:
+            # The owner, whose requests are relayed, is a reader.
+            if view.is_reader:
+                return self.relay.answer
+            return built.host_paths(self._serve_file, view).answer
+
+        def provenance(_: View) -> Endpoint:
+            return built.attestations().of_download
+
+        return [
+            Route("/simple/", GET, Access.PROJECTS, lambda view: built.pages(view).root),
+            Route(
+                "/simple/{name:rest}", GET, Access.PROJECTS, lambda view: built.pages(view).project
+            ),
+            Route("/files/{key}/{filename:rest}", GET, Access.FILES, built.archives),
+            Route("/upstream/{location:rest}", GET, Access.PROJECTS, upstream),
+            Route("/simple", GET, Access.PROJECTS, lambda _: redirect_to_root),
+            Route("/packages/{key}/{filename:rest}", GET, Access.FILES, built.archives),
+            Route("/pypi/{name}/json", GET, Access.PROJECTS, json_api),
+            Route("/pypi/{name}/{version}/json", GET, Access.PROJECTS, json_api),
+            Route("/integrity/{key}/{filename:rest}", GET, Access.FILE_FACTS, provenance),
+        ]
+
+    def _owner_routes(self, launch: Launch) -> list[Route]:
+        """Return the paths for the owner's commands, and for operators."""
+        core, services = self._core, self._extensions.services
+        admin, status = self._admin(launch), Status(core, services)
+        metrics = Metrics(core, self._stats, services)
+        return [
+            Route("/admin/{name}", None, Access.ADMIN, lambda _: admin.answer),
+            Route(
+                f"/proof{AND_BELOW}", None, Access.ANYONE, lambda _: NodeProof(core.owner).answer
+            ),
+            Route(f"/healthz{AND_BELOW}", None, Access.ANYONE, lambda _: status.health),
+            Route(f"/readyz{AND_BELOW}", None, Access.ANYONE, lambda _: status.ready),
+            Route(f"/metrics{AND_BELOW}", None, Access.ANYONE, lambda _: metrics.answer),
+            Route(
+                f"/open{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: OpenPage(core.owner).answer
+            ),
+        ]
+
+    def _admin(self, launch: Launch) -> AdminServer:
+        """Build the admin API."""
+        core, extensions = self._core, self._extensions
+        refusals = Refusals(self._stats.recent, core.index, core.stored, extensions.explainers)
+        live = LiveSettings(core.settings, launch, extensions.live_settings)
+
+        async def stop() -> None:
+            core.stop.set()
+
+        async def reload() -> None:
+            await core.changes.reload_rules()
+            for service in extensions.services:
+                await service.reload()
+
+        questions: Operations = {
+            "launch": live.launch,
+            "settings": live.in_force,
+            "refusal": refusals.latest,
+            "withheld": refusals.withheld,
+            "store": partial(asyncio.to_thread, core.maintenance.use),
+            **extensions.questions,
+        }
+        changes: Operations = {
+            "reload_settings": live.reload_settings,
+            "stop": stop,
+            "reload": reload,
+            **core.changes.operation(set_route),
+            **core.changes.operation(remove_route),
+            **extensions.changes,
+        }
+        return AdminServer(questions, changes)
+
+    def _asgi(self) -> ASGIApp:
+        """Return the routes as one application, with what holds for all requests around each."""
+        policy = self._policy
+        gateway = policy.protect(Access.BLOCKS, self._extensions.subdomains or (lambda _: _nothing))
+        access_control = AccessControl(self._core.settings, policy.with_valid_logins(gateway))
+
+        def serve(handler: Handler) -> ASGIApp:
+            checked = partial(access_control.answer, policy.with_valid_logins(handler, self.routes))
+            return RequestMonitor(checked, self._stats, policy.is_owner)
+
+        return router(self.routes, policy.protect, serve)
+
+
+async def _nothing(request: Request) -> Response:
+    raise nothing_at(request)

@@ -1,0 +1,105 @@
+"""The parts of a node that features are built on: stores, index, pages and downloads."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dpip.cache.files.downloads import Downloader
+from dpip.cache.files.files import Files
+from dpip.cache.files.provenance import ProvenanceStore
+from dpip.cache.files.sources import BucketSource, OriginSource
+from dpip.cache.files.traffic import Traffic
+from dpip.client.ipc.owner import Owner
+from dpip.node.access.private_packages import PackageAccess
+from dpip.node.admin.operations import StateChanges
+from dpip.node.index import Index
+from dpip.node.maintenance.schedule import StoreMaintenance
+from dpip.node.pages import Pages
+from dpip.node.readiness import Readiness
+from dpip.node.relay.default_indexes import DefaultIndexes
+from dpip.node.supervisor import Supervisor
+from dpip.store.catalog.totals import additions, totals
+from dpip.store.content_store import rebuild_archive
+from dpip.store.owner_files import Audience
+from dpip.store.stores import save_index_url
+
+if TYPE_CHECKING:
+    from dpip.cache.files.sources import BlobSource
+    from dpip.settings import Settings
+    from dpip.store.stores import Stores
+
+TRAFFIC_MARK = "traffic"
+
+
+class NodeCore:
+    """Each part is built from those before it. Raises UsageError for an invalid setting.
+
+    `supervisor` decides when the background tasks run; by default, each on its own schedule.
+    """
+
+    def __init__(
+        self, settings: Settings, stored: Stores, supervisor: Supervisor | None = None
+    ) -> None:
+        catalog, archives = stored.catalog, stored.contents.files
+        save_index_url(settings, catalog)
+        self.settings = settings
+        self.stored = stored
+        self.supervisor = supervisor or Supervisor()
+        self.stop = asyncio.Event()
+        """Once it is set, the servers end, and so must responses that would go on for ever."""
+        self.owner = Owner(settings.home)
+
+        # Where packages come from, and who may have them
+        self.index = index = Index(settings, stored)
+        self.defaults = DefaultIndexes(index, catalog, is_chosen=bool(settings.index_url))
+        self.access = PackageAccess(settings, stored, index, owner=self.owner)
+        self.changes = StateChanges(stored, index)
+        self.pages = Pages(settings, stored, index)
+
+        # Files
+        self.traffic = Traffic.decode(catalog.get_mark(TRAFFIC_MARK) or "")
+        self.origin = OriginSource(index.files, settings.offline)
+        self.file_sources: list[BlobSource] = [
+            BucketSource(archives, index.is_private),
+            self.origin,
+        ]
+        """In the order in which they are asked. Those of features come between these two."""
+        self.downloader = Downloader(
+            sources=self.file_sources,
+            traffic=self.traffic,
+            audience=Audience(
+                stored.owner_files,
+                catalog,
+                self.defaults.is_public_index,
+                index.private_files.add_download,
+            ),
+            archives=archives,
+            catalog=catalog,
+            now=time.time,
+            max_size=settings.max_file_size,
+            timeouts=settings.timeouts,
+        )
+        self.used: set[str] = set()
+        """The archives that were served since their use was last written."""
+        self.files = Files(
+            archives=archives,
+            catalog=catalog,
+            downloader=self.downloader,
+            upstream=index.files,
+            offline=settings.offline,
+            timeouts=settings.timeouts,
+            rebuild_archive=partial(rebuild_archive, stored.contents),
+            on_use=self.used.add,
+        )
+        self.provenances = ProvenanceStore(catalog, index.files, offline=settings.offline)
+        for follow_up in (self.files.check_metadata, self.provenances.prefetch):
+            self.downloader.after_storing(follow_up)
+
+        # Upkeep
+        self.readiness = Readiness(settings, index, self.supervisor)
+        self.maintenance = StoreMaintenance(
+            settings, partial(totals, catalog), partial(additions, catalog)
+        )

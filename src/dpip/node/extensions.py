@@ -1,0 +1,82 @@
+"""All that features can add to a node, as plain lists. `compose.py` fills them.
+
+A node with none of it is a cache: it relays the requests of package tools, and keeps pages and
+files. To add to a node, put something into one of these lists; the core needs no change for that.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from dpip.node.rules import ReleaseRules
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+    from dpip.cache.files.files import ShareMetadata
+    from dpip.cache.files.sources import BlobSource
+    from dpip.cache.pages.nearest import PageCopies, PagePeers
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.node.access.policy import Route, View
+    from dpip.node.admin.application import Operations
+    from dpip.node.index import NamedSource, UpstreamLayer
+    from dpip.node.monitoring.refusals import Explainer
+    from dpip.node.pages import RemoteFiles
+    from dpip.node.service import Service
+    from dpip.settings import Settings
+    from dpip.simple.page import PageFilter
+    from dpip.simple.server.responses import Handler
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Extensions:
+    """What the features of one node add to it."""
+
+    # Pages
+    page_sources: Sequence[NamedSource] = ()
+    """Sources that the routing table can name, besides upstream and the URLs of indexes."""
+    upstream_layers: Sequence[UpstreamLayer] = ()
+    """What changes upstream's pages before they are stored, the nearest to upstream first."""
+    page_copies: Sequence[PageCopies] = ()
+    """Who is asked for a page of upstream before upstream is."""
+    page_peers: PagePeers | None = None
+    """Who may send the body of a page whose headers upstream has sent."""
+    page_filters: Sequence[PageFilter] = ()
+    """What removes files from a page on its way out."""
+
+    # Files
+    file_sources: Sequence[BlobSource] = ()
+    """Who is asked for a file, in order, before its host is."""
+    metadata_peers: ShareMetadata | None = None
+    """Who is asked for the metadata of a wheel before its host is."""
+    remote_files: Sequence[RemoteFiles] = ()
+    """Who has files that can still be offered while upstream is down."""
+    remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = ()
+    """What adds the IPFS blocks of another store to the node's."""
+
+    # Who may get what
+    rules: ReleaseRules = field(default_factory=ReleaseRules)
+    reader_tokens: Sequence[Callable[[str], bool]] = ()
+    """Each returns whether a secret is a valid token for reading private packages."""
+    before_packages: Sequence[Callable[[], Awaitable[None]]] = ()
+    """What is awaited before any page or file is served, and may refuse that."""
+
+    # HTTP
+    routes: Sequence[Route] = ()
+    subdomains: Callable[[View], Handler] | None = None
+    """What answers for the hosts of a subdomain gateway, such as `<cid>.ipfs.localhost`."""
+
+    # The owner's commands
+    questions: Operations = field(default_factory=dict)
+    changes: Operations = field(default_factory=dict)
+    live_settings: Mapping[tuple[str, ...], Callable[[Settings], None]] = field(
+        default_factory=dict
+    )
+    """Names of settings that need no restart, with the function that applies them."""
+    explainers: Sequence[Explainer] = ()
+    """Who may know why a command has failed."""
+
+    # Background tasks
+    services: Sequence[Service] = ()
+    """They start in this order, and close in the reverse one."""

@@ -1,0 +1,166 @@
+"""Whether a node is ready, and why not."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import os
+import shutil
+import tempfile
+import time
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import without_urls
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from dpip.node.index import Index
+    from dpip.node.supervisor import Supervisor
+    from dpip.settings import Settings
+
+log = logging.getLogger(__name__)
+CHECK_INTERVAL = 5.0
+"""Seconds between checks for the log."""
+DISK_INTERVAL = 60.0
+"""The same for the disk, which has to be written to."""
+DISK_AGE = 5.0
+"""Seconds for which requests get the last result about the disk."""
+NEARLY_FULL = 256 * 2**20
+"""Free bytes below which a disk is nearly full; for a small disk, a tenth of its size."""
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """A reason why a node is not ready. `part` is upstream, disk, background or routes.
+
+    Everybody may see `message` and `hint`, only the owner `detail`. `tasks` are failing background
+    tasks.
+    """
+
+    part: str
+    message: str
+    hint: str
+    detail: str = ""
+    tasks: tuple[str, ...] = ()
+
+    def as_dict(self, *, detailed: bool) -> dict[str, Any]:
+        """Return the JSON form."""
+        # The hint may be that of any error.
+        hint = self.hint if detailed else without_urls(self.hint)
+        found: dict[str, Any] = {"part": self.part, "message": self.message, "hint": hint}
+        if self.tasks:
+            found["tasks"] = list(self.tasks)
+        if self.detail and detailed:
+            found["detail"] = self.detail
+        return found
+
+
+class Readiness:
+    """Checks whether a node is ready, on request: no background task is needed."""
+
+    def __init__(self, settings: Settings, index: Index, supervisor: Supervisor) -> None:
+        self._settings = settings
+        self._index = index
+        self._supervisor = supervisor
+        self._logged: tuple[Problem, ...] = ()
+        self._disk: Problem | None = None
+        self._disk_at = -inf
+
+    async def describe(self, *, detailed: bool) -> dict[str, Any]:
+        """Return the JSON of `/readyz`; `detailed` is for the owner."""
+        problems = await asyncio.to_thread(self.problems)
+        found: dict[str, Any] = {"status": "not-ready" if problems else "ok"}
+        if problems:
+            found["problems"] = [problem.as_dict(detailed=detailed) for problem in problems]
+        return found
+
+    def problems(self, disk_age: float = DISK_AGE) -> tuple[Problem, ...]:
+        """Return the current problems; none if the node is ready.
+
+        The disk is checked if the last check is older than `disk_age` seconds. That may block, so
+        call this in a thread.
+        """
+        found = (self._upstream(), self._disk_problem(disk_age), *self._routes())
+        return tuple(problem for problem in (*found, self._background()) if problem is not None)
+
+    async def log_changes(self) -> None:
+        """Log new problems since the last call, and when all are solved."""
+        before, now = self._logged, await asyncio.to_thread(self.problems, DISK_INTERVAL)
+        self._logged = now
+        parts = {problem.part for problem in before}
+        for problem in now:
+            if problem.part not in parts:
+                log.warning("not ready: %s %s", problem.message, problem.detail)
+        if before and not now:
+            log.info("ready again")
+
+    def _disk_problem(self, age: float) -> Problem | None:
+        if time.monotonic() - self._disk_at > age:
+            self._disk, self._disk_at = disk_problem(self._settings.home), time.monotonic()
+        return self._disk
+
+    def _upstream(self) -> Problem | None:
+        failure = self._index.upstream.health.failure
+        if failure is None or self._settings.offline:
+            return None
+        return Problem(
+            "upstream",
+            "The upstream index does not answer.",
+            failure.hint
+            or "Check the network and the setting index_url. Stored packages are served meanwhile.",
+            failure.message,
+        )
+
+    def _routes(self) -> tuple[Problem, ...]:
+        try:
+            self._index.routes()
+        except DpipError as error:
+            return (Problem("routes", "The routing table cannot be read.", error.hint, str(error)),)
+        return ()
+
+    def _background(self) -> Problem | None:
+        failing = self._supervisor.failing
+        if not failing:
+            return None
+        home = f"{self._settings.home}{os.sep}"
+        reasons = (f"{name}: {failure.message}" for name, failure in sorted(failing.items()))
+        hints = {failure.hint for failure in failing.values() if failure.hint}
+        return Problem(
+            "background",
+            f"Failing background tasks: {', '.join(sorted(failing))}.",
+            "; ".join(sorted(hints)) or "See node.log in the home. They are restarted.",
+            "; ".join(reasons).replace(home, ""),
+            tuple(sorted(failing)),
+        )
+
+
+def disk_problem(home: Path) -> Problem | None:
+    """Return a problem with the disk of a home, if there is one."""
+    try:
+        space = shutil.disk_usage(home)
+        # Errors of the disk and exceeded quotas show only when writing.
+        with tempfile.TemporaryFile(dir=home, buffering=0) as file:
+            file.write(bytes(4096))
+    except OSError as error:
+        if error.errno in {errno.EMFILE, errno.ENFILE}:
+            return None
+        if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+            reason = error.strerror or str(error)
+            return Problem("disk", "The node's home cannot be written.", _WRITE_HINT, reason)
+        space = shutil.disk_usage(home)._replace(free=0)
+    if space.free < min(NEARLY_FULL, space.total // 10):
+        free = f"{space.free / 2**20:,.0f} MiB are free."
+        return Problem("disk", "The disk of the node's home is nearly full.", _FULL_HINT, free)
+    return None
+
+
+_WRITE_HINT = (
+    "Stored packages are served, new ones are not kept. Look into the system's log for errors of"
+    " the disk, and mount it for writing."
+)
+_FULL_HINT = "Free some space, or run `dpip store gc`. New packages may not be kept."
