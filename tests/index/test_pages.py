@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import json
+from concurrent.futures import Future
 from typing import Any
 
 import pytest
@@ -11,16 +12,19 @@ from tests.index.homes import Mirror, Served
 from tests.timeouts import patient, skip_time
 from tests.waiting import until_async
 
+from dpip.index.outages import HostHealth
 from dpip.index.pages.available import AvailableFiles
+from dpip.index.pages.clients import PageClient
+from dpip.index.pages.freshness import FreshnessPolicy
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.rules.read_metadata import MetadataFilter
 from dpip.mirror.rules.scope import MirrorScope
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client.index_client import Fetched, received
 from dpip.simple.model import File, Project
-from dpip.simple.page import Freshness
+from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.response import Validators
+from dpip.simple.response import PageResponse, Validators
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.records import PageRecord
 
@@ -448,3 +452,47 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
         assert len(names(await pages.page("thing"))) == 2
 
     asyncio.run(story())
+
+
+def html_page(filename: str) -> PageResponse:
+    body = f'<a href="/files/{filename}">{filename}</a>'.encode()
+    headers = {"content-type": "text/html", "etag": f'"{filename}"'}
+    return PageResponse("https://index.test/simple/thing/", 200, headers, body)
+
+
+class Tool(PageClient):
+    """Gets the same page each time, as a tool does whose login or format is its own."""
+
+    is_tool = True
+
+    def __init__(self, response: PageResponse) -> None:
+        policy = FreshnessPolicy.for_tool(0, has_login=True, offline=False)
+        super().__init__(policy, HostHealth(patient()), "https://index.test/simple/")
+        self.response = response
+
+    async def fetch(self, name: str, known: Validators | None) -> Fetched:
+        is_same = known is not None and known.etag == self.response.headers["etag"]
+        response = structs.replace(self.response, status=304) if is_same else self.response
+        return received(response, known, self.index_url)
+
+
+@pytest.mark.parametrize("write", ["put_page", "confirm_page"])
+def test_a_tool_gets_its_own_answer_while_that_of_another_is_stored(
+    mirror: Mirror, monkeypatch: pytest.MonkeyPatch, write: str
+) -> None:
+    mine, theirs = html_page("thing-1.0.tar.gz"), html_page("thing-2.0.tar.gz")
+    catalog, put_page = mirror.catalog, mirror.catalog.put_page
+    real_write = getattr(catalog, write)
+
+    def put(response: PageResponse) -> Future[None]:
+        record = PageRecord("thing", mirror.clock(), etag=response.headers["etag"])
+        return put_page(record, response.decode("thing"), None, response)
+
+    def overtaken(*arguments: object) -> Future[None]:
+        real_write(*arguments)
+        return put(theirs)
+
+    put(mine if write == "confirm_page" else theirs).result()
+    monkeypatch.setattr(catalog, write, overtaken)
+    page = asyncio.run(mirror.pages().cache.get(PageRequest("thing"), Tool(mine)))
+    assert page.content.response == mine

@@ -16,6 +16,7 @@ from msgspec import structs
 from tests.peers.mirrors import LIAR, RELAY, SOURCE, Mirrors
 
 from dpip.simple.model import Project
+from dpip.store.catalog.senders import forget_senders
 from koinode.network.upkeep import LONGEST
 
 if TYPE_CHECKING:
@@ -69,6 +70,26 @@ def test_all_kinds_of_news_reach_all_nodes(tmp_path: Path, count: int) -> None:
         assert mirrors.shown(count - 1, NAMES[2]) is None
 
     story(told, tmp_path, count)
+
+
+def test_a_deletion_does_not_outlast_the_trust_in_the_peer(tmp_path: Path) -> None:
+    """During an outage, the 404 would send a tool on to its next index."""
+
+    async def told(mirrors: Mirrors) -> None:
+        name, catalog = NAMES[0], mirrors.parts[RELAY].catalog
+        release(mirrors, name, 1)
+        await mirrors.look(SOURCE, name)
+        await mirrors.converge()
+        del mirrors.index.pages[name]
+        await mirrors.look(SOURCE, name)
+        await mirrors.converge()
+        record = catalog.page_record(name)
+        assert record is not None
+        assert record.absent
+        forget_senders(catalog, lambda _: False).result()
+        assert catalog.page_record(name) is None
+
+    story(told, tmp_path, 3)
 
 
 @pytest.mark.parametrize("count", MANY)

@@ -396,6 +396,10 @@ class PageCache:
             await asyncio.wrap_future(self.catalog.confirm_page(stored.record, self._now()))
         # A download may have added to the page meanwhile, or news may have replaced it.
         content = self.catalog.content(lookup.name) or stored.content
+        if content.version != stored.content.version:
+            confirmed = stored.content.response
+            if confirmed is not None and _is_for_other_tool(content, lookup.client, confirmed):
+                content = stored.content
         return Page(lookup.name, content, self.catalog.index_url)
 
     async def _store_answer(self, lookup: _Lookup, fetched: Fetched) -> Page:
@@ -420,7 +424,10 @@ class PageCache:
         self._refuse_if_older(self.last_answer(name, client), fetched)
         with _unless_disk_fails(name):
             await self._store(name, fetched, now)
-        if (content := self.catalog.content(name)) is None:
+        content, sent = self.catalog.content(name), fetched.response
+        if sent is not None and _is_for_other_tool(content, client, sent):
+            content = _ReceivedContent(name, sent, self.catalog)
+        if content is None:
             raise ProjectNotFound(f"there is no project {name!r}")
         return Page(name, content, self.catalog.index_url)
 
@@ -496,12 +503,12 @@ class PageCache:
         await self._store(name, fetched, at)
         self._expired.discard(name)
 
-    async def mark_absent(self, name: str, at: float) -> None:
+    async def mark_absent(self, name: str, at: float, sender: str) -> None:
         """Record that a trusted peer reports a project as deleted.
 
         `at` is the time of the latest page that is known to be deleted: a later one is news again.
         """
-        absent = PageRecord(name, at, absent=True, source=self._source)
+        absent = PageRecord(name, at, absent=True, source=self._source, sender=sender)
         await asyncio.wrap_future(self.catalog.put_absence(absent))
 
     def expire(self, name: str) -> None:
@@ -565,6 +572,21 @@ def _is_answer(lookup: _Lookup, error: DpipError) -> bool:
         is_stored = lookup.stored is not None and lookup.stored.content is not None
         return error.status == 403 and not is_stored
     return isinstance(error, ProjectNotFound)
+
+
+def _is_for_other_tool(stored: PageContent | None, client: PageClient, own: PageResponse) -> bool:
+    """Return whether another answer has taken the place of a tool's `own` in the catalog.
+
+    The catalog has one page for each project of an index. But two tools may ask at the same moment
+    and get different answers: one JSON and one HTML, or each what its login may see.
+    """
+    if not client.is_tool:
+        return False
+    if stored is None:
+        # The other tool has got 404.
+        return True
+    # A page without a response has the yanks that a peer has reported. These are for all tools.
+    return stored.response is not None and stored.response.body != own.body
 
 
 def _has_older_serial(stored: PageRecord, project: Project) -> bool:

@@ -116,7 +116,7 @@ class NewsImporter:
         if found is None:
             until = records.forgotten_at(self._cache, name)
             if until is not None and record is not None and not record.absent:
-                await self._pages.mark_absent(name, until)
+                await self._delete(name, until)
             return
         claim, at = found
         if record is not None and not is_newer(claim, at, record):
@@ -148,6 +148,12 @@ class NewsImporter:
         fetched = Fetched(project, Validators(sender=PEER_SENDER + peer))
         await self._pages.store_news(name, fetched, at)
         log.info("imported %s from a peer: %d files", name, len(project.files))
+
+    async def _delete(self, name: str, at: float) -> None:
+        # Like a page, "there is no such project" holds only as long as the trust in the peer.
+        peer = self._database.sender(name)
+        if self._trust.believes(peer):
+            await self._pages.mark_absent(name, at, PEER_SENDER + peer)
 
     async def _expire_all(self) -> None:
         now = self._loop.time()
