@@ -107,9 +107,11 @@ def without_withheld(project: Project, withheld: Withheld) -> Project:
         if file.filename not in removed
     )
     gone = {notice.version for notice in withheld.removed}
+    # A version stays if one of its files does: a late wheel may be in cooldown, and its sdist not.
     for version in tuple(gone):
         gone -= {version_of(project.name, f.filename) for f in files if version in f.filename}
     versions = [version for version in project.versions if version not in gone]
+    # The list may say "1.0.0" where the names of the files say "1.0".
     if other_spellings := {Subject("", each).key for each in gone.difference(project.versions)}:
         versions = [each for each in versions if Subject("", each).key not in other_spellings]
     project = replace(project, files=files, versions=tuple(versions))

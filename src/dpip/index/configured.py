@@ -3,9 +3,10 @@
 The URL of upstream may come from pip's configuration. Reading that takes a second, so it happens in
 the background, and only requests to upstream wait for it.
 
-Each request is noted in the `HostHealth` of the index. One that fails is repeated until upstream
-answers, so that the node notices without other requests. If an index does not respond for a while,
-requests for files fail at once, with an error that installers do not retry.
+Requests for pages and downloads are noted in the `HostHealth` of the index. For upstream, `watch`
+repeats one that has failed until it is answered, so that the node notices without other requests.
+If an index does not respond for a while, requests for files fail with an error that installers do
+not retry.
 """
 
 from __future__ import annotations
@@ -150,6 +151,7 @@ class ConfiguredIndex:
                 if known is not None or error.status != 403:
                     raise
                 unknown_name = error
+        # Outside the block, so that this is noted as an answer and not as an outage.
         raise unknown_name
 
     @contextlib.contextmanager
@@ -239,7 +241,7 @@ class ConfiguredIndex:
             self._network_check = asyncio.create_task(check())
 
     async def watch(self) -> None:
-        """Find the URL of upstream; while upstream is down, check whether it answers again."""
+        """Find the URL of upstream; while upstream is failing, check whether it answers again."""
         health = self.health
         try:
             await self.client()

@@ -1,12 +1,13 @@
 """Whether a host is down: the one record that pages, files and the status all read.
 
-Every request to a host is noted here, and these follow:
+Requests for pages and downloads of files are noted here, and these follow:
 
     answering   it has answered a moment ago, so a page that it lets caches keep may be reused
     doubted     a check of the network has failed; pages are confirmed before use
     failing     the last request got an error or no response; the same, and the status says so
     down        that was no response at all; stored files are sent without asking it again
     silent      somebody has waited for it in vain; for a while, nobody waits who has a fallback
+    slow        it has answered nothing during a wait; as silent, but tools go on waiting
     lost        it has been down for some seconds; clients are told that retries will not help
 
 A slow host is not down. A tool that would wait for it without dpip also waits with dpip, for as
@@ -49,7 +50,7 @@ class HostHealth:
         self.failure: UpstreamUnavailable | None = None
         """Why the last request has failed; None if it has not."""
         self.is_doubted = False
-        """Whether the host has not accepted a connection since it last answered."""
+        """Whether the last check could not connect to the host, and it has not answered since."""
         self.has_failed = asyncio.Event()
         """Set at each failure, for a task that watches the host."""
         self.is_watched = False
@@ -113,8 +114,10 @@ class HostHealth:
         now = time.monotonic()
         is_after_pause = not self.is_watched and began - self._failed_at > SAME_OUTAGE
         if not isinstance(error, NoResponse):
+            # A 503 comes from a host that is failing, but not down.
             self._down_since = None
         elif self._down_since is None or is_after_pause:
+            # If nobody has asked since a failure an hour ago, the host may have been up meanwhile.
             self._down_since = began
         self.failure, self._failed_at, self._answered_at = error, now, -inf
         self.has_failed.set()
@@ -134,11 +137,15 @@ class HostHealth:
         if request.done():
             return
         if seconds is not None:
-            if self._answered_at < began:
+            has_answered_others = self._answered_at >= began
+            if not has_answered_others:
                 self._slow_until = time.monotonic() + SILENCE
-        elif self.is_answering or await self.accepts_connections():
+            return
+        if self.is_answering or await self.accepts_connections():
+            # The host is only slow, like a company's proxy index that fetches the page first.
             await asyncio.wait([request])
         elif not request.done():
+            # Packets vanish, as after a VPN has dropped: no error would come before the time-out.
             self.note_failure(NoResponse("the host does not respond", retry_after=0), began)
             self.note_silence()
 

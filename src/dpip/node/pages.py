@@ -148,6 +148,7 @@ class Pages:
             return self.upstream
         if url not in self._of_indexes:
             catalog, timeouts = self._stored.catalog.for_index(url), self._settings.timeouts
+            # Tools bring their own client. This one only reads what they have stored.
             client = NodeClient(NoLogin(), FreshnessPolicy(offline=True), HostHealth(timeouts))
             self._of_indexes[url] = PageCache(catalog, client, self.writes, timeouts)
         return self._of_indexes[url]
@@ -161,6 +162,7 @@ class Pages:
         if source == TEAM and team is not None:
             return NodeClient(team, OF_TEAM, health, team.url)
         if source in {PRIVATE, TEAM}:
+            # A route to the team without a team must not lead to an index.
             return NodeClient(PrivatePages(self._stored.private), OF_UPLOADS, health)
         index = self._index.routed_index(source)
         return ConfiguredClient(index, index, self._policy)

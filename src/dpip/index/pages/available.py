@@ -87,7 +87,9 @@ class AvailableFiles:
         page = replace(page, is_stale=True)
         if is_complete and not selection.described_only:
             return page
-        change = for_lock if request.purpose is Purpose.LOCK and not is_complete else for_install
+        # A complete page only gains metadata files, which `for_install` adds for any purpose.
+        needs_yanks = request.purpose is Purpose.LOCK and not is_complete
+        change = for_lock if needs_yanks else for_install
         return page.filtered(lambda project: change(project, selection), (change, selection))
 
     async def _select(self, page: Page, *, only_stored: bool) -> tuple[Selection, bool]:
@@ -106,6 +108,7 @@ class AvailableFiles:
             record = to_record(page.name, files[missing[0]], page.index_url)
             available |= files.keys() & await self._remote_files(record)
         if only_stored:
+            # `dpip resolve --offline` can pin a release of which only the metadata is stored.
             available = available or described
         elif not available:
             # Metadata is enough to lock a release for other platforms. Without any, all files stay:

@@ -1,12 +1,18 @@
 """The page cache: the one way from a request to a page, whichever way the request came in.
 
-A request names a cache, which is an index, and a client, which is a login. From there on nothing
-differs between a tool behind the proxy and a client of `/simple/`:
+A request names a cache, which is an index, and a client, which is a login. From there on a tool
+behind the proxy and a client of `/simple/` take the same steps:
 
 1. `freshness.py` decides whether the stored page will do.
 2. If not, the index is asked. All clients that would send the same request wait for one.
 3. Its answer confirms the stored page, replaces it, or is refused because its serial is older.
 4. If there is no answer in time, the stored page is served as stale (`index/outages.py`).
+
+A tool (`PageClient.is_tool`) takes the node for the index, and so differs within these steps:
+
+- It gets the index's refusals and errors as they are, such as the 401 that makes it log in.
+- It waits as long as the host accepts connections, because it has a time-out of its own.
+- Its failures make no other client pause, because its own login or `--cert` may be the reason.
 
 The catalog is the only copy of a page. Each request reads it, so what a sync, a download or another
 process has written takes effect at once, and nothing has to be told to forget a page.
@@ -157,8 +163,11 @@ class PageCache:
         client, name = client or self.client, request.name
         await self._writes.finish(name)
         if not (client.index_url or client.policy.offline):
+            # The node has just started, and pip has not yet said which index is upstream. Until
+            # then, the stored page of a former upstream would pass for one of this.
             await client.prepare()
         if client is self.client and client.policy.offline and self.client.is_readable_offline:
+            # A followed index may have the page in the home, as after the import of a snapshot.
             with contextlib.suppress(DpipError):
                 await self._update(self._look_up(request, client))
         lookup = self._look_up(request, client, others)
@@ -193,12 +202,19 @@ class PageCache:
     def last_answer(self, name: str, client: PageClient) -> StoredAnswer | None:
         """Return the last answer about a page, if it counts for a client."""
         record = self.catalog.page_record(name)
-        if record is None or record.source != self._source:
+        if record is None:
             return None
-        if not record.is_from(client.index_url) or record.confirmed_at < self.client.valid_since:
+        if record.source != self._source:
+            # The name has got a route since, or has lost one.
+            return None
+        if not record.is_from(client.index_url):
+            # Upstream was another index then, as before a change of `index-url` in pip.conf.
+            return None
+        if record.confirmed_at < self.client.valid_since:
+            # A closed index has been followed since. If it has the name, upstream's page is wrong.
             return None
         if record.absent:
-            # A tool was refused or redirected. That does not mean that the index lacks the name.
+            # A 401 or a redirect that a tool has got does not mean that the index lacks the name.
             counts = client.is_tool or record.http_status in _NOT_FOUND
             return StoredAnswer(record, None) if counts else None
         content = self.catalog.content(name)
@@ -222,6 +238,8 @@ class PageCache:
                 state, absent=True, confirmed_at=None if is_expired else record.confirmed_at
             )
         if is_expired or not (client.can_use(content) and client.is_current(record.etag)):
+            # The page is never fresh, but is still the fallback in an outage. For example, it came
+            # as JSON and this tool reads only HTML, or mirror.toml has changed since.
             return replace(state, stored=True)
         # Reading the response means decompressing it, which other policies have no need for.
         response = content.response if client.policy.obeys_index else None
@@ -280,11 +298,14 @@ class PageCache:
     async def _wait_for(self, task: asyncio.Task[Page], lookup: _Lookup) -> None:
         client = lookup.client
         if client.is_tool:
+            # Without dpip, `pip install --timeout 60` would wait for a slow index, too.
             await client.health.wait_for(task, None)
             return
+        # The time that it takes to find the first peers is not the index's.
         await client.prepare()
         await client.health.wait_for(task, self._timeouts.stored_page)
         if not task.done() and client.has_changed(lookup.name):
+            # The index's headers show a new page, and its body is on its way from a peer.
             await asyncio.wait([task], timeout=self._timeouts.changed_page)
 
     def _on_done(self, lookup: _Lookup, running: _Running) -> None:
@@ -310,9 +331,10 @@ class PageCache:
     # Doing without the index
 
     def _after_failure(self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError) -> Page:
-        """Return the stored page after a request for it has failed with `error`."""
+        """Return the stored page after a request has failed with `error`, or raise `otherwise`."""
         if isinstance(error, UpstreamUnavailable):
             return self._during_outage(lookup, otherwise=otherwise)
+        # The index has answered, but with an old or unreadable page. Its files can be downloaded.
         is_older_page = isinstance(error, OlderPage)
         if lookup.stored is None or lookup.stored.content is None:
             raise otherwise
@@ -406,6 +428,7 @@ class PageCache:
         """Store a new page. Raises OlderPage, and UpstreamInvalid if it cannot be decoded."""
         name, client, now = lookup.name, lookup.client, self._now()
         if fetched.project is None:
+            # Only a tool's page arrives undecoded. It may go out without being stored.
             assert fetched.response is not None, "a page that is not decoded is a response"
             received = _ReceivedContent(name, fetched.response, self.catalog)
             page = Page(name, received, self.catalog.index_url)
@@ -460,8 +483,10 @@ class PageCache:
     async def _store_refusal(self, lookup: _Lookup, error: ProjectNotFound) -> None:
         """Store that the index has no page, or none for this client."""
         name, client = lookup.name, lookup.client
-        absent = PageRecord(name, self._now(), absent=True, source=self._source)
-        absent, cache = replace(absent, origin=client.index_url), self
+        absent = PageRecord(
+            name, self._now(), absent=True, source=self._source, origin=client.index_url
+        )
+        cache = self
         if isinstance(error, IndexRefusal):
             response = error.response
             if not (client.may_store(response) and _replaces(response, lookup.stored)):
@@ -469,7 +494,8 @@ class PageCache:
             location = response.headers.get("location", "")
             absent = replace(absent, http_status=response.status, location=location)
             if response.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
-                # Others read the node's own index, and would take this for a deleted project.
+                # Others read the node's own index, and would take this for a deleted project. So
+                # it goes to the first of `others`: upstream's cache for tools with another login.
                 cache = lookup.others[0]
                 if not _replaces(response, cache.last_answer(name, client)):
                     return
@@ -604,10 +630,15 @@ def _replaces(refusal: PageResponse, stored: StoredAnswer | None) -> bool:
         # Tools try without their login first.
         return False
     if stored.content is None:
+        # The later of two refusals counts.
         return True
+    if refusal.status not in _NOT_FOUND:
+        # An expired token gets 401 or 403, or a redirect to a login form. The project still exists.
+        return False
+    # Some registries hide a private project behind 404 from those who have not logged in.
     page = stored.content.response
     lacks_login = page is not None and page.has_login and not refusal.has_login
-    return refusal.status in _NOT_FOUND and not lacks_login
+    return not lacks_login
 
 
 @contextlib.contextmanager

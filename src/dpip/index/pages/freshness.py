@@ -61,6 +61,7 @@ class FreshnessPolicy:
             max_age=0.0 if has_login else max_age,
             max_absent_age=0.0,
             confirmed_for=0.0,
+            # A tool pauses between its retries itself, and each of them must reach the index.
             max_delay=0.0,
             obeys_index=True,
             offline=offline,
@@ -99,7 +100,8 @@ def decide(
 
 def _max_age(request: PageRequest, known: PageState, policy: FreshnessPolicy) -> float:
     since = request.confirmed_since
-    if since is not None and known.stored and (known.confirmed_at or 0.0) >= since:
+    is_from_this_install = since is not None and (known.confirmed_at or 0.0) >= since
+    if known.stored and is_from_this_install:
         # pip asks for a confirmed page each time, also for the same page within one install.
         return inf
     max_age = policy.max_absent_age if known.absent else policy.max_age

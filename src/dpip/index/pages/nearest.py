@@ -65,6 +65,7 @@ class NearestPages:
         await self.prepare()
         fetched = await self.fetch_with(self._index.fetch, name, known, takes_copy=True)
         if fetched.project is None and fetched.response is not None and fetched.is_modified:
+            # This is the team's copy. The rules of a mirror and followed indexes need a project.
             return await decoded(fetched.response, name, self._index.root)
         return fetched
 
@@ -102,7 +103,10 @@ class NearestPages:
             # With a login, an index may show more.
             return None
         copy = await self._team.copy_of(self._index.root, name, known)
-        if copy is None or (copy.is_stale and copy.status == 304):
+        if copy is None:
+            return None
+        if copy.is_stale and copy.status == 304:
+            # The team's node cannot reach upstream either, and has nothing that is not stored here.
             return None
         if copy.has_login:
             # The team's node has logged in, so what comes from there is not for everybody.

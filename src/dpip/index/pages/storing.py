@@ -32,7 +32,8 @@ async def store_page(
     project = dataclasses.replace(fetched.project, name=name)
     before, sender = catalog.page_record(name), fetched.validators.sender
     if before is not None and before.source == source and before.has_serial(project.last_serial):
-        # The stored yanks may be news from a peer, which a cache in front of the index lacks.
+        # A cache in front of the index may lack a yank that the index or a peer has reported under
+        # the same serial. So a yank is undone only by a page with another serial.
         stored = await asyncio.to_thread(catalog.project, name)
         if stored is not None and (with_yanks := keep_yanked(project, stored)) != project:
             project, sender = with_yanks, before.sender or sender

@@ -104,8 +104,10 @@ class ToolConnections:
             response = await client.page_response(request.url, name, known, peers, follow=False)
             if response.status in TEMPORARY_STATUSES:
                 raise IndexFailure(response)
-        for cookie in () if self.has_session(request) else response.cookies:
-            self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
+        if not self.has_session(request):
+            # These cookies are no login. One that renews a session would be.
+            for cookie in response.cookies:
+                self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
         return msgspec.structs.replace(
             response, accepts_json=request.accepts_json, has_login=request.has_login
         )

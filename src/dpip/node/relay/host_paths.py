@@ -186,8 +186,17 @@ class HostPaths:
         if FOLLOWED_FILES in location:
             return next((one for one in found if f"{FOLLOWED_FILES}{one.key}/" in location), None)
         same = [record for record in found if unquote(location_of(record.url)) == location]
-        by_name = self._defaults.is_public(location) or not _may_ask_host(request, stand_in)
-        return next(iter(same or (found if by_name or self._is_private(name) else ())), None)
+        if same:
+            return same[0]
+        is_name_enough = (
+            # A lock file has the public URL, and upstream is a mirror with URLs of its own.
+            self._defaults.is_public(location)
+            # Without a proxy, as for plain uv, the request cannot be left to the host.
+            or not _may_ask_host(request, stand_in)
+            # A private name has one source, whichever host the link names.
+            or self._is_private(name)
+        )
+        return found[0] if found and is_name_enough else None
 
     def _pass_on(self, request: HostRequest, name: str, stand_in: SnapshotFiles | None) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""

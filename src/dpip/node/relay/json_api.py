@@ -61,7 +61,9 @@ class RelayedJson:
             return await naming_routed(self._private(request, name, may_answer=may_answer), name)
         if not may_answer:
             raise NotForPackages("only the host knows all about a release")
-        if hosts.replaces(hosts.roots[-1 if is_public else 0]):
+        # The first root is that of upstream, and the last that of the public index.
+        root = hosts.roots[-1] if is_public else hosts.roots[0]
+        if hosts.replaces(root):
             return await self._own.answer(request.http, request.location)
         return await self._relay(request, name)
 

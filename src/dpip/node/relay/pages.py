@@ -1,7 +1,7 @@
 """The pages of the index that a tool has named, asked for with that tool's own request.
 
-This module only chooses the cache and the login. `index/pages/cache.py` does the rest, as for any
-other client.
+This module chooses the cache and the login, and says when a request is left to the host.
+`index/pages/cache.py` gets the page, as for any other client.
 
 A response is stored under the URL of its index, for the owner alone. That of upstream goes into the
 node's own index instead, if the node itself would have made the same request.
@@ -145,11 +145,17 @@ class RelayedPages:
         """Return the page that a request is for. An index is whatever has pages below it."""
         path = request.url.partition("?")[0]
         parent, _, last = path.removesuffix("/").rpartition("/")
-        root, known = index_root(parent), self._known_indexes(request)
-        if root is None or index_root(path) in known or not is_valid_name(last := unquote(last)):
+        root, name = index_root(parent), unquote(last)
+        if root is None or not is_valid_name(name):
             return None
-        if root in known or (path.endswith("/") and request.accepts_pages):
-            return PageAddress(root, normalize(last))
+        known = self._known_indexes(request)
+        if index_root(path) in known:
+            # https://host/simple/ is the list of projects, not the page of a project "simple".
+            return None
+        # A script may run pip with an `--index-url` that the command's proxy has never heard of.
+        looks_like_page = path.endswith("/") and request.accepts_pages
+        if root in known or looks_like_page:
+            return PageAddress(root, normalize(name))
         return None
 
     async def may_ask(self, request: ToolRequest, address: PageAddress) -> bool:
@@ -176,15 +182,21 @@ class RelayedPages:
         except IndexFailure as failure:
             return relayed(request, failure.response, address.name)
         except (UpstreamInvalid, UpstreamUnavailable) as error:
+            if has_rules:
+                # If the proxy asked the host itself, the tool would see the blocked releases.
+                raise
             is_outage = isinstance(error, UpstreamUnavailable)
-            if has_rules or (is_outage and not await client.health.accepts_connections()):
+            if is_outage and not await client.health.accepts_connections():
+                # The proxy would only wait for the same host again.
                 raise
             # The tool may be more patient than the node, or understand more.
             raise NotForPackages(error.message) from None
         response = page.content.response
         if page.is_stale or page.is_filtered:
+            # A stale page may have come for another tool: as JSON, where this one reads only HTML.
             response = unchanged_response(request, page)
         elif response is not None and not (has_rules or client.may_store(response)):
+            # Its links have a password, or its URL is unusual, such as /simple/Flask/?x=1.
             raise NotForPackages("this page is not cached")
         if response is None:
             response = await asyncio.to_thread(encoded, request, page)
@@ -197,14 +209,22 @@ class RelayedPages:
         """
         request = request.for_page(address.url)
         client = self._client(request, address)
-        # Rules judge a file by its page, or by how that has changed. Peers get only listed files.
-        is_alone = self._index_url(request, address) == OWN_INDEX
-        is_alone = is_alone and not await self._pages.nearest.has_peers()
-        client.may_postpone = is_alone and not self._has_rules(request, address)
+        client.may_postpone = await self._may_postpone(request, address)
         freshness = Freshness.STORED if request.wants_stored else Freshness.CONFIRMED
         wanted = PageRequest(address.name, freshness, confirmed_since=request.context.started)
         async with self._connections.turn_for_lookup(request):
             return await self._get(request, address, wanted, client)
+
+    async def _may_postpone(self, request: ToolRequest, address: PageAddress) -> bool:
+        """Return whether a file can be served before its page is in the catalog."""
+        if self._index_url(request, address) != OWN_INDEX:
+            # `files.py` takes the files of a postponed page for those of the node's own index.
+            return False
+        if await self._pages.nearest.has_peers():
+            # Peers get only the files that a stored page lists.
+            return False
+        # Rules judge a file by its page, or by how that has changed.
+        return not self._has_rules(request, address)
 
     async def _get(
         self, request: ToolRequest, address: PageAddress, wanted: PageRequest, client: ToolClient
@@ -213,6 +233,8 @@ class RelayedPages:
         if address.root == self._index.upstream.root:
             # Upstream has a cache for tools with another login, and one for the node's own.
             others = [self._pages.of_index(address.root)]
+            # With `trusted-host` in pip.conf, anybody may have written the node's own pages. They
+            # are no fallback for a tool that checks the certificate.
             if not (request.is_verified and self._index.upstream.is_unverified):
                 others.append(self._pages.upstream)
         cache = self._pages.of_index(self._index_url(request, address))

@@ -154,6 +154,7 @@ class Relay:
         except KnownFileFailed as failure:
             raise failure.error from None
         except OtherSource:
+            # A kind of ProjectNotFound, but the result of a rule, and not of an outage.
             raise
         except (NotForPackages, UpstreamUnavailable, ProjectNotFound):
             if (response := await self._stand_in(request)) is None:
@@ -162,17 +163,23 @@ class Relay:
 
     async def _stand_in(self, request: ToolRequest) -> Response | None:
         """Return a page or a file of the snapshots, if they have it and its host is down."""
-        filename = request.archive_name
-        location, name = request.location, project_from_filename(filename)
-        if address := None if name else self._pages.address_in(request):
-            location, name = self._location_at_upstream(address), address.name
-        if not (name and self._index.following.indexes):
+        if not self._index.following.indexes:
             return None
-        files = await stand_in_files(self._index, self._own_pages, name)
-        if not any(address or listed == filename for listed, _ in files):
+        if name := project_from_filename(request.archive_name):
+            location = request.location
+            files = await stand_in_files(self._index, self._own_pages, name)
+            is_in_snapshot = any(filename == request.archive_name for filename, _ in files)
+        elif address := self._pages.address_in(request):
+            location = self._location_at_upstream(address)
+            files = await stand_in_files(self._index, self._own_pages, address.name)
+            is_in_snapshot = bool(files)
+        else:
+            return None
+        if not is_in_snapshot:
             return None
         health = self._connections.health(request)
         if not self._connections.is_down(request) and await health.accepts_connections():
+            # The host is there, so its own answer counts, even if that is 404.
             return None
         return naming_outage(await self._own.answer(request.http, location, files))
 
@@ -207,7 +214,8 @@ class Relay:
         if await self._pages.may_ask(request, address):
             return await self._pages.answer(request, address)
         if is_default or request.context.is_own_command or writes_no_lock(request.http):
-            # As if the tool had asked the node's own index.
+            # The name has another source, so the node's own index answers. `host_links.py` refuses
+            # tools such as `uv lock`, which would write down the wrong index for it.
             return await self._own.answer(request.http, self._location_at_upstream(address))
         raise OtherSource(f"{address.name!r} has another source than {address.root}")
 
@@ -228,7 +236,11 @@ class Relay:
     def _is_own_file(self, request: ToolRequest, name: str) -> bool:
         """Return whether the page that lists a file has come from the node's own index."""
         indexes, is_private = request.context.indexes, self._index.is_private(name)
-        if FOLLOWED_FILES in request.location or (is_private and not indexes):
+        if FOLLOWED_FILES in request.location:
+            # Only the node makes such links.
+            return True
+        if is_private and not indexes:
+            # The command has no extra index that could be the source of the name.
             return True
         if is_private and request.context.is_own_command:
             # It has, unless the command uses the source of the project itself.

@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 def unchanged_response(request: ToolRequest, page: Page) -> PageResponse | None:
     """Return the host's own response, if it stands for a page and the tool can read it."""
     response = None if page.is_filtered else page.content.response
-    if response is None or (response.content_type.endswith("json") and not request.accepts_json):
+    if response is None:
+        return None
+    if response.content_type.endswith("json") and not request.accepts_json:
+        # The page was stored for another tool. pip before 22.2, for one, reads only HTML.
         return None
     # Relative links are right only at the URL that the response has come from.
     return response if response.url == request.url else None
@@ -75,6 +78,7 @@ def relayed_page(request: ToolRequest, page: Page, response: PageResponse) -> Re
         headers = {name: headers[name] for name in headers if name != "last-modified"}
         headers["etag"] = _own_etag(response.body)
     response = structs.replace(response, headers=headers, cookies=page.cookies)
+    # For a stale page the proxy reports an outage. An older page has a note of its own.
     is_stale = page.is_stale and not page.is_newer_than_index
     return with_notes(relayed(request, response, page.name, is_stale=is_stale), page)
 

@@ -1,8 +1,9 @@
 """Who has sent a page, if not its index, and how all that they have said is forgotten.
 
-The team's node and trusted peers may tell this node what an index lists. That is a claim, and holds
-only as long as the trust in whoever made it. So their name is stored with the page, and with the
-rows of the files that it lists. The index itself has the empty name.
+The team's node, trusted peers and a cluster may tell this node what an index lists, and peers that
+it has deleted a project. That is a claim, and holds only as long as the trust in whoever made it.
+So their name is stored with the page, and with the rows of the files that it lists. The index
+itself has the empty name.
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ def _senders(connection: sqlite3.Connection, table: str) -> Iterator[str]:
 
 
 def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> None:
+    # SQLite uses the partial index only if a query repeats its condition, `sender!=''`.
     of_sender = "WHERE sender!='' AND sender=?"
     pages = connection.execute(f"SELECT name FROM projects {of_sender}", (sender,)).fetchall()
     for (name,) in pages:
