@@ -76,6 +76,21 @@ def test_resolve_uses_its_proxy_and_certificate_under_the_rules(world: World, ho
     assert world.asked("acme") == []
 
 
+def test_resolve_says_what_a_rule_has_hidden(world: World) -> None:
+    for _ in ("with an empty cache", "with its own copy of the page"):
+        done = dpip("resolve", "lamp", *world.options)
+        assert "lamp==1.0" in done.stdout
+        assert "warning: hidden from the resolver: lamp 2.0 (blocked)" in done.stderr
+
+
+def test_resolve_says_that_it_has_used_stored_pages(world: World) -> None:
+    assert "not reached" not in dpip("resolve", "bulb", *world.options).stderr
+    done = dpip("resolve", "bulb", "--upgrade", "--proxy", "127.0.0.1:9")
+    assert done.stdout == "bulb==1.0\n"
+    assert f"warning: {COMPANY} not reached; stored pages were used" in done.stderr
+    assert "not reached" not in dpip("resolve", "bulb", "--offline", *world.options).stderr
+
+
 def test_resolve_says_that_a_certificate_is_not_trusted(world: World) -> None:
     words = ("resolve", "lamp", "--proxy", world.network.address)
     done = dpip(*words)

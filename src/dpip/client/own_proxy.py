@@ -19,6 +19,7 @@ from dpip.client.environment import by_origin, in_new_folder, with_file_hosts
 from dpip.client.node_link import NodeLink
 from dpip.client.project_indexes import NamedIndex
 from dpip.client.proxy import NodeAccess, OtherHosts, Proxy
+from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import ToolSettings
 from dpip.guard.routing_table import routes_at
 from dpip.home import Home
@@ -115,6 +116,20 @@ class OwnProxy:
             for (index, host), url in samples.items()
             if (root := index_root(index)) and host not in self._upstream_hosts
         )
+
+    def warnings(self, *, offline: bool) -> list[str]:
+        """Return a line for each way in which the node's pages were not those of the indexes."""
+        report = self._proxy.report
+        # Who asks for stored pages needs no warning of them. A lock names the index of a route.
+        noted = ProxyReport(
+            stale=set() if offline else report.stale.copy(),
+            older_pages=report.older_pages.copy(),
+            withheld=report.withheld.copy(),
+        )
+        # These commands have no option --no-node.
+        return [
+            line.removeprefix("warning: ").partition("; `--no-node`")[0] for line in noted.lines()
+        ]
 
     def wait_for_pages(self) -> None:
         """Wait until the relayed pages are in the catalog. The node sends them before that."""

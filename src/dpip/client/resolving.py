@@ -50,17 +50,21 @@ def open_resolver(
 ) -> Iterator[Resolver]:
     """Yield a resolver for the indexes of `words`, behind the command's proxy if there is a node.
 
-    If an index fails, the error gets the reason that the node knows as its hint.
+    If an index fails, the error gets the reason that the node knows as its hint. Otherwise
+    `options.warn` is told if an outage or a rule has changed the pages.
     """
     places, directory, began = words.places, cache_directory(options), time.time()
+    proxy = None
     with ExitStack() as stack:
         if words.node is not None:
             from dpip.client.own_proxy import own_proxy  # noqa: PLC0415 - slow
 
             assert places.connection is not None, "`resolve_input` has set it"
             indexes = [*places.indexes, *(source.index for source in words.inputs.sources)]
-            proxy = own_proxy(words.node, places.connection, indexes, offline=places.offline)
-            places = replace(places, connection=stack.enter_context(proxy).connection)
+            proxy = stack.enter_context(
+                own_proxy(words.node, places.connection, indexes, offline=places.offline)
+            )
+            places = replace(places, connection=proxy.connection)
         cache = ResolveCache(None if options.no_cache else directory / FILE_NAME, warn=options.warn)
         try:
             yield stack.enter_context(closing(Resolver(places, cache, directory, began, progress)))
@@ -70,6 +74,8 @@ def open_resolver(
 
                 error.hint = failure_reason((), began) or error.hint
             raise
+        for line in proxy.warnings(offline=places.offline) if proxy else ():
+            options.warn(line)
 
 
 def with_true_indexes(solution: Solution, words: CommandInputs) -> Solution:
