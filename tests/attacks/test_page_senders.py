@@ -98,7 +98,8 @@ async def test_leaving_forgets_a_file_that_no_page_lists_any_more(office: Office
     assert await alice.versions("demo") == ["1.0", "1.1"]
     assert known_files(home) == ["1.0", "1.1", "9.0"], "a lock file may name it"
     Home(home).config.write_text(f'team = "{alice.node.settings.team}"\n')
-    assert (await dpip(office, "alice", "leave"))[0] == 0
+    code, said = await dpip(office, "alice", "leave")
+    assert (code, "run `dpip prefetch` before you install offline" in said) == (0, True)
     assert known_files(home) == ["1.0", "1.1"]
 
 

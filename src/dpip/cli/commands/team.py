@@ -205,5 +205,8 @@ def _leave(_: argparse.Namespace) -> Result:
     with Databases(home) as databases:
         Teams(databases.state).forget()
         forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
-    lines = [f"Left {url}: its rules no longer hold, and its names may come from the public index"]
+    lines = [
+        f"Left {url}: its rules no longer hold, and its names may come from the public index",
+        "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
+    ]
     return {"url": url, "restored": restored}, [*lines, *(f"Restored {n}" for n in restored)]
