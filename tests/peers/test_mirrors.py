@@ -15,7 +15,11 @@ import pytest
 from msgspec import structs
 from tests.peers.mirrors import LIAR, RELAY, SOURCE, Mirrors
 
+from dpip.index.pages.storing import store_page
+from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import Project
+from dpip.simple.response import Validators
+from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 from koinode.network.upkeep import LONGEST
 
 if TYPE_CHECKING:
@@ -165,6 +169,46 @@ def test_yank_is_imported_although_the_page_was_confirmed_later(tmp_path: Path) 
             assert page is not None
             assert [file["yanked"] for file in json.loads(page.json)["files"]] == [True, False]
             await mirrors.look(RELAY, name)
+
+    story(told, tmp_path, 3)
+
+
+def test_a_yank_does_not_turn_the_page_of_the_team_into_the_peers(tmp_path: Path) -> None:
+    async def told(mirrors: Mirrors) -> None:
+        name, catalog = NAMES[0], mirrors.parts[RELAY].catalog
+        release(mirrors, name, 1)
+        release(mirrors, name, 9)
+        forged = dataclasses.replace(mirrors.index.pages[name], last_serial=5)
+        yanked = structs.replace(forged.files[0], yanked="")
+        mirrors.index.pages[name] = dataclasses.replace(forged, files=(yanked,))
+        await mirrors.look(SOURCE, name)
+        copy = Fetched(forged, Validators(sender=TEAM_SENDER))
+        await store_page(catalog, name, copy, now=mirrors.clock().timestamp() + 60)
+        for kobj in mirrors.parts[SOURCE].announcer.news(name):
+            mirrors.hears(RELAY, SOURCE, kobj)
+        await mirrors.parts[RELAY].adopter.step()
+        assert catalog.tombstones(name), "the yank is imported"
+        forget_senders(catalog, lambda sender: sender.startswith(PEER_SENDER)).result()
+        assert mirrors.shown(RELAY, name) is None
+
+    story(told, tmp_path, 3)
+
+
+def test_a_deletion_is_forgotten_with_the_peer_that_has_reported_it(tmp_path: Path) -> None:
+    """Otherwise a tool would get a 404 in an outage, and go on to its next index."""
+
+    async def told(mirrors: Mirrors) -> None:
+        name, catalog = NAMES[0], mirrors.parts[RELAY].catalog
+        release(mirrors, name, 1)
+        await mirrors.look(SOURCE, name)
+        await mirrors.converge()
+        del mirrors.index.pages[name]
+        mirrors.clock.advance(60)
+        await mirrors.look(SOURCE, name)
+        await mirrors.converge()
+        assert catalog.tombstones(name)
+        forget_senders(catalog, lambda _: False).result()
+        assert catalog.page_record(name) is None
 
     story(told, tmp_path, 3)
 

@@ -23,6 +23,7 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
+from dpip.simple.response import HEADERS
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.catalog.senders import TEAM_SENDER
 from dpip.team.protocol import AskPage, PageAnswer
@@ -78,8 +79,12 @@ class TeamIndex(FilesByUrl):
             return None
         if not isinstance(answer, PageAnswer):
             return None
-        is_page = answer.response.status == 200 or (answer.response.status == 304 and etag)
-        return msgspec.structs.replace(answer.response, sender=sender) if is_page else None
+        copy = answer.response
+        if copy.status != 200 and not (copy.status == 304 and etag):
+            return None
+        # A tool takes these for the index's, and would keep them beyond the membership.
+        headers = {key: value for key, value in copy.headers.items() if key in HEADERS}
+        return msgspec.structs.replace(copy, headers=headers, cookies=(), sender=sender)
 
     def fetcher_for_url(self, url: str) -> FileFetcher:
         """Return the client that has the token. Raises TeamError."""

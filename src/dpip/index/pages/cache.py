@@ -357,7 +357,8 @@ class PageCache:
         name, client, stored = lookup.name, lookup.client, lookup.stored
         known = None
         if stored and stored.content and client.can_use(stored.content):
-            known = stored.record.validators
+            # After a write has failed, the validators are those of the page before.
+            known = None if self.catalog.is_unsaved(name) else stored.record.validators
         was_expired = name in self._expired
         # An `expire` from now on is about a change that this answer may lack.
         self._expired.discard(name)
@@ -496,12 +497,12 @@ class PageCache:
         await self._store(name, fetched, at)
         self._expired.discard(name)
 
-    async def mark_absent(self, name: str, at: float) -> None:
+    async def mark_absent(self, name: str, at: float, sender: str) -> None:
         """Record that a trusted peer reports a project as deleted.
 
         `at` is the time of the latest page that is known to be deleted: a later one is news again.
         """
-        absent = PageRecord(name, at, absent=True, source=self._source)
+        absent = PageRecord(name, at, absent=True, source=self._source, sender=sender)
         await asyncio.wrap_future(self.catalog.put_absence(absent))
 
     def expire(self, name: str) -> None:

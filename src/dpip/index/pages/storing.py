@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from dpip.simple.model import keep_yanked
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import PageRecord
+from dpip.store.catalog.senders import joint_sender
 from dpip.store.catalog.tombstones import removal_reasons
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ async def store_page(
         # The stored yanks may be news from a peer, which a cache in front of the index lacks.
         stored = await asyncio.to_thread(catalog.project, name)
         if stored is not None and (with_yanks := keep_yanked(project, stored)) != project:
-            project, sender = with_yanks, before.sender or sender
+            project, sender = with_yanks, joint_sender(before.sender, sender)
     record = PageRecord(
         name=name,
         confirmed_at=now,

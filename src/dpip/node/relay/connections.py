@@ -71,6 +71,10 @@ class ToolConnections:
         cookies = request.cookie.split(";") if request.cookie else ()
         return any(_cookie_key(request, cookie) not in self._cookies for cookie in cookies)
 
+    def is_logged_in(self, request: ToolRequest) -> bool:
+        """Return whether the host may show a tool more than others, be it for a cookie."""
+        return request.has_login or self.has_session(request)
+
     def health(self, request: ToolRequest) -> HostHealth:
         """Return what is known about the host of a request."""
         return self._host(request).health
@@ -107,7 +111,7 @@ class ToolConnections:
         for cookie in () if self.has_session(request) else response.cookies:
             self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
         return msgspec.structs.replace(
-            response, accepts_json=request.accepts_json, has_login=request.has_login
+            response, accepts_json=request.accepts_json, has_login=self.is_logged_in(request)
         )
 
     def files(self, request: ToolRequest) -> IndexClient:

@@ -108,7 +108,7 @@ class ToolClient(PageClient):
         if response is None or not self._is_usual_url or response.url != request.url:
             return False
         is_same_format = response.accepts_json == request.accepts_json
-        return is_same_format and response.has_login == request.has_login
+        return is_same_format and response.has_login == self._connections.is_logged_in(request)
 
     def may_store(self, response: PageResponse) -> bool:
         """Return whether a response is from the usual URL, and has no password in its links."""
@@ -220,8 +220,9 @@ class RelayedPages:
 
     def _client(self, request: ToolRequest, address: PageAddress) -> ToolClient:
         settings, is_own = self._settings, self._index_url(request, address) == OWN_INDEX
+        has_login = self._connections.is_logged_in(request)
         policy = FreshnessPolicy.for_tool(
-            settings.page_max_age, has_login=request.has_login, offline=settings.offline
+            settings.page_max_age, has_login=has_login, offline=settings.offline
         )
         return ToolClient(
             request,

@@ -19,7 +19,7 @@ from dpip.simple.model import keep_yanked
 from dpip.simple.repository import UpstreamUnavailable
 from dpip.simple.response import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.senders import PEER_SENDER
+from dpip.store.catalog.senders import PEER_SENDER, joint_sender
 
 if TYPE_CHECKING:
     from dpip.index.pages.cache import PageCache
@@ -116,7 +116,7 @@ class NewsImporter:
         if found is None:
             until = records.forgotten_at(self._cache, name)
             if until is not None and record is not None and not record.absent:
-                await self._pages.mark_absent(name, until)
+                await self._import_deletion(name, until)
             return
         claim, at = found
         if record is not None and not is_newer(claim, at, record):
@@ -126,6 +126,11 @@ class NewsImporter:
         project = page_of(claim, records.files(self._cache, name))
         if project is not None:
             await self._store(project, at.timestamp())
+
+    async def _import_deletion(self, name: str, until: float) -> None:
+        peer = self._database.sender(name)
+        if not peer or self._trust.believes(peer):
+            await self._pages.mark_absent(name, until, peer and PEER_SENDER + peer)
 
     async def _import_yanks(self, claim: ProjectClaim, record: PageRecord) -> None:
         """Yank the files that are yanked in older news with the serial of the stored page.
@@ -138,14 +143,15 @@ class NewsImporter:
             return
         project = keep_yanked(stored, news)
         if project != stored:
-            await self._store(project, record.confirmed_at)
+            await self._store(project, record.confirmed_at, based_on=record.sender)
 
-    async def _store(self, project: Project, at: float) -> None:
+    async def _store(self, project: Project, at: float, *, based_on: str = "") -> None:
+        """Store news. `based_on` is the sender of a page to which the peer has only added."""
         name, peer = project.name, self._database.sender(project.name)
         # The KOI cache still has the news of a peer that is no longer trusted.
         if not self._trust.believes(peer):
             return
-        fetched = Fetched(project, Validators(sender=PEER_SENDER + peer))
+        fetched = Fetched(project, Validators(sender=joint_sender(PEER_SENDER + peer, based_on)))
         await self._pages.store_news(name, fetched, at)
         log.info("imported %s from a peer: %d files", name, len(project.files))
 

@@ -134,7 +134,7 @@ class NewsPublisher:
             known = records.file_rids(self._cache, name)
             was_published = any(map(self._cache.read, (PypiProject(name), *known)))
             return removal_news(name, known) if was_published else []
-        if record.sender.startswith(PEER_SENDER) or self._is_known(record, page):
+        if PEER_SENDER in record.sender or self._is_known(record, page):
             return []
         self._database.set_sender(name, "")
         return self._page_news(record, page)

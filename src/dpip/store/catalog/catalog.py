@@ -211,14 +211,21 @@ class Catalog:
         def on_done(done: Future[None]) -> None:
             unsaved = None
             if done.exception() is not None:
-                unsaved = DecodedPage(
-                    with_known_facts(offered(project), ()), page_rows.new_revision()
-                )
+                listed = with_known_facts(offered(project), ())
+                unsaved = DecodedPage(listed, page_rows.new_revision(), sender=record.sender)
             self._decoded.set_unsaved(page, unsaved)
 
         done = self._writer.submit(write)
         done.add_done_callback(on_done)
         return done
+
+    def is_unsaved(self, name: str) -> bool:
+        """Return whether a page is only in memory, so that `page_record` is not about it."""
+        return self._decoded.get((self.index_url, name), None) is not None
+
+    def forget_unsaved(self, is_trusted: Callable[[str], bool]) -> None:
+        """Forget the pages that are only in memory, unless their sender is trusted."""
+        self._decoded.forget_unsaved(is_trusted)
 
     def put_absence(
         self, record: PageRecord, *, reason: Reason = Reason.DELETED, detail: str = ""

@@ -11,6 +11,7 @@ from dpip.simple.render import file_keys
 from dpip.store.catalog import arrivals, tombstones
 from dpip.store.catalog.file_records import (
     OWN_INDEX,
+    UNREADABLE,
     FileRecord,
     key_prefix,
     to_record,
@@ -46,6 +47,13 @@ SELECT ?, json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_eac
 _UNLIST = "DELETE FROM listings WHERE page=? AND prefix IN (SELECT value FROM json_each(?))"
 FILES_OF_PROJECT = f"SELECT {FILE_COLUMNS} FROM files {OF_PROJECT}"
 _SET_SENDER = f"UPDATE files SET sender=? {OF_PROJECT} AND key=? AND filename=?"
+_CLAIMED = f"{OF_PROJECT} AND sender!=''"
+# A row completes the pages that follow, so it must not carry one sender's word into another's page.
+_DROP_CLAIMS = f"""
+UPDATE files SET size=(SELECT size FROM archives WHERE archives.sha256=files.sha256),
+  metadata_sha256=CASE metadata_sha256 WHEN '{UNREADABLE}' THEN metadata_sha256 END
+{_CLAIMED} AND sender!=?
+"""
 _PARAMETER = {field: f"?{number}" for number, field in enumerate(FileRecord._fields, 1)}
 # A new row has the sender of its project's page.
 PUT_FILE = f"""
@@ -74,6 +82,9 @@ def write_page(
     name, now, page = record.name, record.confirmed_at, (index_url, record.name)
     earlier = connection.execute(f"SELECT source, sender FROM projects {OF_PAGE}", page)
     old_source, old_sender = earlier.fetchone() or (record.source, "")
+    claimed = connection.execute(f"SELECT key, filename FROM files {_CLAIMED}", page).fetchall()
+    if claimed:
+        connection.execute(_DROP_CLAIMS, (*page, record.sender))
     rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]
     stored = connection.execute(f"SELECT value FROM pages {OF_PAGE}", page).fetchone()
     old = with_known_facts((stored and project_in(stored[0], name)) or Project(name), rows)
@@ -97,7 +108,9 @@ def write_page(
     if old_sender:
         # Metadata has come from the URL that the sender has named, or by its hash for that.
         moved = [pair[0] for pair, file in before.items() if after.get(pair, file) != file]
-        _delete_metadata(connection, index_url, moved)
+        _delete_sidecars(connection, index_url, moved)
+    if back := [pair[0] for pair in claimed if pair in after and pair not in before]:
+        _delete_sidecars(connection, index_url, back)
     known = [(row.filename, row.sha256) for row in rows]
     known += [(file.filename, file.sha256) for file in old.files]
     if not record.absent:
@@ -129,7 +142,7 @@ def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> No
         rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]
         keys = file_keys(with_known_facts(listed, rows).files)
         connection.execute(_UNLIST, (number, json.dumps(list(map(key_prefix, keys)))))
-        _delete_metadata(connection, index_url, file_keys(listed.files))
+        _delete_sidecars(connection, index_url, file_keys(listed.files))
     connection.execute(f"DELETE FROM projects {OF_PAGE}", page)
     connection.execute(f"DELETE FROM tombstones {OF_PROJECT}", page)
     connection.execute(f"DELETE FROM arrivals {OF_PROJECT}", page)
@@ -176,9 +189,13 @@ def new_revision() -> int:
     return secrets.randbits(62)
 
 
-def _delete_metadata(connection: sqlite3.Connection, index_url: str, keys: list[str]) -> None:
+def _delete_sidecars(connection: sqlite3.Connection, index_url: str, keys: list[str]) -> None:
+    """Delete the metadata and the provenance of files."""
     query = "DELETE FROM metadata WHERE index_url=? AND key IN (SELECT value FROM json_each(?))"
     connection.execute(query, (index_url, json.dumps(keys)))
+    if index_url == OWN_INDEX:
+        query = "DELETE FROM provenance WHERE key IN (SELECT value FROM json_each(?))"
+        connection.execute(query, (json.dumps(keys),))
 
 
 def _by_key_and_name(project: Project) -> dict[tuple[str, str], File]:

@@ -72,6 +72,8 @@ class DecodedPage(NamedTuple):
     project: Project
     version: int
     response: None = None
+    sender: str = ""
+    """Set for a page that could not be stored, and so has no record."""
 
 
 class StoredContent:
@@ -125,6 +127,13 @@ class DecodedPages:
                 # It takes the place of the revision in the database.
                 self._found.clear()
                 self._unsaved[page] = decoded
+
+    def forget_unsaved(self, is_trusted: Callable[[str], bool]) -> None:
+        """Forget the pages that could not be stored, unless their sender is trusted."""
+        with self._lock:
+            for page in [page for page, one in self._unsaved.items() if not is_trusted(one.sender)]:
+                del self._unsaved[page]
+                self._found.clear()
 
     def unsaved(self, index_url: str) -> list[str]:
         """Return the projects of an index whose pages could not be stored."""

@@ -27,6 +27,11 @@ def cluster_sender(secret: str) -> str:
     return f"cluster:{hashlib.sha256(f'sender {secret!a}'.encode()).hexdigest()[:12]}"
 
 
+def joint_sender(*senders: str) -> str:
+    """Return the name for a page that several have contributed to. It needs the trust in all."""
+    return " ".join(sorted({name for sender in senders for name in sender.split()}))
+
+
 def forget_senders(catalog: Catalog, is_trusted: Callable[[str], bool]) -> Future[None]:
     """Delete the pages of all senders that are no longer trusted, and what was learnt from them.
 
@@ -34,12 +39,16 @@ def forget_senders(catalog: Catalog, is_trusted: Callable[[str], bool]) -> Futur
     the node's own index takes pages from others, so `catalog` is that one.
     """
 
+    def counts(sender: str) -> bool:
+        return all(map(is_trusted, sender.split()))
+
     def write(connection: sqlite3.Connection) -> None:
         senders = {*_senders(connection, "projects"), *_senders(connection, "files")}
         for sender in senders:
-            if not is_trusted(sender):
+            if not counts(sender):
                 _forget(catalog, connection, sender)
 
+    catalog.forget_unsaved(counts)
     return catalog.write(write)
 
 
@@ -63,5 +72,8 @@ def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> No
     connection.execute(
         f"DELETE FROM metadata WHERE (index_url, key) IN (SELECT index_url, key FROM ({files}))",
         (sender,),
+    )
+    connection.execute(
+        f"DELETE FROM provenance WHERE key IN (SELECT key FROM ({files}))", (sender,)
     )
     connection.execute(f"DELETE FROM files {of_sender}", (sender,))
