@@ -379,7 +379,8 @@ class PageCache:
         name, client, stored = lookup.name, lookup.client, lookup.stored
         known = None
         if stored and stored.content and client.can_use(stored.content):
-            known = stored.record.validators
+            # After a write has failed, the validators are those of the page before.
+            known = None if self.catalog.is_unsaved(name) else stored.record.validators
         was_expired = name in self._expired
         # An `expire` from now on is about a change that this answer may lack.
         self._expired.discard(name)
