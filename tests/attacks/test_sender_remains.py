@@ -13,7 +13,7 @@ import pytest
 from msgspec import structs
 from tests.attacks.test_page_senders import FORGED, forge_page
 from tests.simple.fixture_index import FixtureIndex
-from tests.team.office import GOOD, JSON, Member, Office, in_office
+from tests.team.office import BAD, GOOD, JSON, Member, Office, in_office
 
 from dpip.index.pages.storing import store_page
 from dpip.ipc.owner import Owner
@@ -165,3 +165,25 @@ async def test_a_page_for_a_session_cookie_is_not_fresh_for_other_tools(office: 
     private.switches.status = 403
     async with office.session.get(url, headers=headers) as response:
         assert response.status == 403
+
+
+@in_office(page_max_age=0)
+async def test_leaving_the_team_does_not_lift_a_quarantine(office: Office) -> None:
+    async def without_team() -> Member:
+        node = office.node("alice", page_max_age=0)
+        return Member(office, node, await office.listen(node.application))
+
+    alice = await without_team()
+    await alice.versions("demo")
+    assert (await alice.download(BAD))[0] == 200
+    office.index.status["demo"] = ("quarantined", "malware")
+    office.index.switches.serial = 1001
+    alice = await office.member(page_max_age=0)
+    assert await alice.versions("demo") == []
+    record = alice.node.stored.catalog.page_record("demo")
+    assert record is not None
+    assert record.sender.startswith("team:")
+
+    alice = await without_team()
+    assert alice.node.stored.catalog.page_record("demo") is None
+    assert (await alice.download(BAD))[0] == 403

@@ -27,6 +27,7 @@ from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import (
     INDEX_AUTHORIZATION,
     INDEX_FOR_LOCKS,
+    OLDER_PAGE,
     PASS_THROUGH,
     RELAY,
     RelayContext,
@@ -78,6 +79,7 @@ class Answer(NamedTuple):
     status: int
     body: bytes
     is_stale: bool
+    says_older_page: bool
 
     @property
     def files(self) -> list[dict[str, object]]:
@@ -149,7 +151,8 @@ class World:
         with contextlib.closing(http.client.HTTPConnection(host, timeout=60)) as client:
             client.request("GET", path, None, headers)
             response = client.getresponse()
-            return Answer(response.status, response.read(), "x-dpip-stale" in response.headers)
+            notes = "x-dpip-stale" in response.headers, OLDER_PAGE in response.headers
+            return Answer(response.status, response.read(), *notes)
 
 
 @pytest.fixture(params=WAYS)
@@ -184,6 +187,17 @@ def test_an_expired_page_is_confirmed_or_replaced(world: World) -> None:
     assert "if-none-match" in world.index.requests[-1].headers
     world.index.add("lamp", wheel("lamp", "3.0"))
     assert world.page().installable == ["1.0", "2.0", "3.0"]
+
+
+def test_a_yank_is_not_undone_under_the_same_serial(world: World) -> None:
+    world.index.projects["lamp"] = [OLD, replace(NEW, yanked="broken")]
+    world.start(**UNCACHED)
+    assert world.page().installable == ["1.0"]
+    world.index.projects["lamp"] = [OLD, NEW]
+    answer = world.page()
+    assert answer.installable == ["1.0"]
+    if world.way.uses_login_of_tool and world.way.role != "team":
+        assert answer.says_older_page
 
 
 def test_a_page_with_an_older_serial_does_not_bring_a_yanked_release_back(world: World) -> None:

@@ -82,7 +82,7 @@ class Page:
     is_outage: bool = False
     """The reason is that the index cannot be reached, so its files cannot be either."""
     is_newer_than_index: bool = False
-    """The reason is that the index has sent an older page than this one."""
+    """The index has sent an older page: one with a lower serial, or without a known yank."""
     is_filtered: bool = False
     """A filter has changed the project, so the index's response no longer stands for it."""
     withheld: tuple[str, ...] = ()

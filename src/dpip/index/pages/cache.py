@@ -453,7 +453,14 @@ class PageCache:
             content = _ReceivedContent(name, sent, self.catalog)
         if content is None:
             raise ProjectNotFound(f"there is no project {name!r}")
-        return Page(name, content, self.catalog.index_url)
+        page = Page(name, content, self.catalog.index_url)
+        if not client.is_tool or fetched.project is None:
+            return page
+        if _yanked(await page.decode()) - _yanked(fetched.project):
+            # `store_page` has kept a yank that this answer lacks. The tool would get another page
+            # without dpip, so its user is told.
+            return replace(page, is_newer_than_index=True)
+        return page
 
     async def _store_first(self, lookup: _Lookup, response: PageResponse, now: float) -> None:
         """Store a page in the background, unless somebody has brought a newer one meanwhile."""
@@ -614,6 +621,10 @@ def _is_for_other_tool(stored: PageContent | None, client: PageClient, own: Page
         return True
     # A page without a response has the yanks that a peer has reported. These are for all tools.
     return stored.response is not None and stored.response.body != own.body
+
+
+def _yanked(project: Project) -> set[str]:
+    return {file.filename for file in project.files if file.yanked is not None}
 
 
 def _has_older_serial(stored: PageRecord, project: Project) -> bool:

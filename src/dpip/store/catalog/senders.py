@@ -9,6 +9,7 @@ itself has the empty name.
 from __future__ import annotations
 
 import hashlib
+import logging
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from dpip.store.catalog.catalog import Catalog
+
+log = logging.getLogger(__name__)
 
 TEAM_SENDER = "team:"
 PEER_SENDER = "peer:"
@@ -50,7 +53,15 @@ def forget_senders(catalog: Catalog, is_trusted: Callable[[str], bool]) -> Futur
                 _forget(catalog, connection, sender)
 
     catalog.forget_unsaved(counts)
-    return catalog.write(write)
+    written = catalog.write(write)
+    written.add_done_callback(_log_failure)
+    return written
+
+
+def _log_failure(written: Future[None]) -> None:
+    # A node starts even on a full disk, and tries again at its next start.
+    if not written.cancelled() and (error := written.exception()) is not None:
+        log.warning("cannot delete the pages of senders that are no longer trusted: %s", error)
 
 
 def _senders(connection: sqlite3.Connection, table: str) -> Iterator[str]:
@@ -64,6 +75,12 @@ def _senders(connection: sqlite3.Connection, table: str) -> Iterator[str]:
 def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> None:
     # SQLite uses the partial index only if a query repeats its condition, `sender!=''`.
     of_sender = "WHERE sender!='' AND sender=?"
+    # A quarantine of a stored archive is kept. If it is true, a lock file would otherwise install
+    # the malware from the store. If it is forged, the index's next page of the project lifts it.
+    quarantined = connection.execute(
+        "SELECT * FROM tombstones"
+        " WHERE reason='quarantined' AND key IN (SELECT sha256 FROM archives)"
+    ).fetchall()
     pages = connection.execute(f"SELECT name FROM projects {of_sender}", (sender,)).fetchall()
     for (name,) in pages:
         catalog.delete_page(connection, name)
@@ -78,4 +95,10 @@ def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> No
     connection.execute(
         f"DELETE FROM provenance WHERE key IN (SELECT key FROM ({files}))", (sender,)
     )
-    connection.execute(f"DELETE FROM files {of_sender}", (sender,))
+    connection.executemany("INSERT OR IGNORE INTO tombstones VALUES (?,?,?,?,?,?,?)", quarantined)
+    # A tombstone is found through the row of its file.
+    connection.execute(
+        f"DELETE FROM files {of_sender} AND (index_url, project, filename, key) NOT IN"
+        " (SELECT index_url, project, filename, key FROM tombstones WHERE reason='quarantined')",
+        (sender,),
+    )
