@@ -34,8 +34,8 @@ def errors() -> list[str]:
     for module in pkgutil.walk_packages(dpip.__path__, "dpip."):
         if not module.name.endswith("__main__"):
             importlib.import_module(module.name)
-    # Some share a slug: which of them is shown must not depend on the order of imports.
-    found = sorted(_below(DpipError), key=lambda kind: (kind.__module__, kind.__qualname__))
+    # Some share a slug. The most general of them describes it, so that one comes last.
+    found = sorted(_below(DpipError), key=lambda kind: (-len(kind.__mro__), kind.__qualname__))
     kinds = {kind.slug: kind for kind in found if kind.__module__.startswith("dpip")}
     return [_row(f"`{slug}`", str(kind.exit_code), _first_line(kind), kind.default_hint)
             for slug, kind in sorted(kinds.items())]  # fmt: skip

@@ -136,7 +136,8 @@ async def test_a_member_is_not_told_the_url_of_a_route_that_fails(office: Office
 async def test_no_news_has_the_token_of_upstream(office: Office) -> None:
     def news(**changes: Any) -> str:
         node, unused = callers.node, Mock()
-        config = peer_config(replace(node.settings, **changes), node.index, node.stored.state)
+        settings, heads = replace(node.settings, **changes), node.features.published.heads
+        config = peer_config(settings, node.index, node.stored.state, heads)
         publisher = NewsPublisher(
             node.stored.catalog, unused, unused, cache, is_secret=config.is_secret_url
         )

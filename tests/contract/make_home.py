@@ -93,7 +93,7 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
     published = dpip("index", "publish", **known)
     assert published.returncode == 0, published.stderr
     with closing(State(home)) as state:
-        state.block_node("f" * 64)
+        BlockedNodes(state).add(KoiNetNode("peer", "f" * 64))
         state.set_route("their-tool", "private")
     return {
         "token": token,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import dataclasses
+import copy
 import threading
 from concurrent.futures import Future
 from functools import partial
@@ -127,7 +127,8 @@ class NodeThread:
         self._loop = asyncio.get_running_loop()
         self._loop.set_task_factory(self._new_task)
         self.node = build(config, launch=launch, supervisor=self._supervisor)
-        watched = dataclasses.replace(self.node, application=self._answer)
+        watched = copy.copy(self.node)
+        watched.application = self._answer
         await serve_until_stopped(watched, on_ready=self._ready.set_result)
 
     async def _answer(self, scope: Any, receive: Any, send: Any) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from tests.features.private.test_packages import NOW, upload
 
+from dpip.compose import RECOVERY_STEPS
 from dpip.features.private.packages import PrivatePackages
 from dpip.node import recovery
 from dpip.store.backup import backup
@@ -77,7 +78,9 @@ def test_recovery_keeps_the_readable_rows_and_the_damaged_file(home: Path) -> No
         file.write(b"\xff" * 4096)
     with pytest.raises(StateLost):
         routes_at(home)
-    assert recovery.recover(home) == recovery.Recovered(uploads=0, tokens=0, routes=1, rulings=0)
+    assert recovery.recover(home, RECOVERY_STEPS) == recovery.Recovered(
+        uploads=0, tokens=0, routes=1, rulings=0
+    )
     assert routes_at(home).source_of("acme-app") == "private"
     assert (home / "state.damaged-1.db").exists()
 
@@ -90,10 +93,10 @@ def test_interrupted_recovery_is_refused(home: Path, monkeypatch: pytest.MonkeyP
     with monkeypatch.context() as patch:
         patch.setattr(recovery, "relist_uploads", interrupt)
         with pytest.raises(KeyboardInterrupt):
-            recovery.recover(home)
+            recovery.recover(home, RECOVERY_STEPS)
     with pytest.raises(StateLost, match="interrupted"):
         routes_at(home)
-    assert recovery.recover(home) is not None
+    assert recovery.recover(home, RECOVERY_STEPS) is not None
 
 
 def test_a_commit_outlasts_a_power_cut(tmp_path: Path) -> None:

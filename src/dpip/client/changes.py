@@ -7,7 +7,6 @@ The node must know it by its name: see `StateChanges` in `node/admin/operations.
 from __future__ import annotations
 
 import getpass
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.client.control import restart_if_outdated
@@ -17,6 +16,7 @@ from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
 
 def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> Any:

@@ -28,6 +28,9 @@ if TYPE_CHECKING:
     from dpip.simple.page import PageFilter
     from dpip.simple.server.responses import Handler
 
+    LiveSettings = Mapping[tuple[str, ...], Callable[[Settings], None]]
+    """Names of settings that need no restart, with the function that applies them."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Extensions:
@@ -70,10 +73,7 @@ class Extensions:
     # The owner's commands
     questions: Operations = field(default_factory=dict)
     changes: Operations = field(default_factory=dict)
-    live_settings: Mapping[tuple[str, ...], Callable[[Settings], None]] = field(
-        default_factory=dict
-    )
-    """Names of settings that need no restart, with the function that applies them."""
+    live_settings: LiveSettings = field(default_factory=dict)
     explainers: Sequence[Explainer] = ()
     """Who may know why a command has failed."""
 

@@ -127,6 +127,7 @@ class Pages:
             return self.upstream
         if url not in self._of_indexes:
             catalog, timeouts = self._stored.catalog.for_index(url), self._settings.timeouts
+            # Tools bring their own client. This one only reads what they have stored.
             client = NodeClient(NoLogin(), FreshnessPolicy(offline=True), HostHealth(timeouts))
             self._of_indexes[url] = PageCache(catalog, client, self.writes, timeouts)
         return self._of_indexes[url]

@@ -9,7 +9,6 @@ import tracemalloc
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -224,13 +223,10 @@ def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -
             indexes = [
                 PublishedIndex(str(cid), store, cid.__str__, patient()) for cid in (plain, snapshot)
             ]
-            index: Any = SimpleNamespace(
-                routes=lambda: Routes.from_patterns(routes),
-                following=SimpleNamespace(indexes=indexes),
-            )
+            source = Routes.from_patterns(routes).source_of(name)
             no_uploads: Any = None
             async with aclosing(indexes[0]), aclosing(indexes[1]):
-                return await stand_in_files(index, no_uploads, name)
+                return await stand_in_files(indexes, source, no_uploads, name)
 
     assert asyncio.run(stands_in("oil", {})) == {(OIL.filename, OIL.sha256)}
     assert not asyncio.run(stands_in("oil", {"oil": "https://company.example/simple/"}))

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import may_hold_token
 from dpip.features.peers.koi_node import PeerConfig
-from dpip.features.peers.news.index_heads import IndexHeads
 from dpip.features.peers.news.trust import BlockedNodes, Trust, key_hash
 from dpip.features.peers.operations import contact_url
 from dpip.home import Home
@@ -21,6 +20,7 @@ from koinode.network.contact import Contact
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from dpip.features.peers.news.index_heads import IndexHeads
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.store.state import State

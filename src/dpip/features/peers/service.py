@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.unixfs.files import Extent
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
+    from dpip.node.extensions import LiveSettings
     from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
     from koinode import KnowledgeHandler
@@ -104,7 +105,7 @@ class PeersService(Service, Explainer):
             Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: self.koi_node.answer),
             Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: server.answer),
         ]
-        self.live_settings = {LIVE_SETTINGS: self.apply_settings}
+        self.live_settings: LiveSettings = {LIVE_SETTINGS: self.apply_settings}
         self.questions: Operations = {"key": self.key}
         self.changes: Operations = {
             "add_peer": self.add_peer,

@@ -15,7 +15,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import PipMissing
 from dpip.client.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup import uv_values
-from dpip.features.guard.service import WITHHELD
+from dpip.features.guard.rules import WITHHELD
 from dpip.features.mirror.sync import queue
 from dpip.features.team.status import rules_age
 from dpip.features.web.display import plot_week

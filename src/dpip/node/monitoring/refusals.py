@@ -17,7 +17,6 @@ from collections import deque
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
@@ -29,6 +28,7 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
+    from dpip.base.errors import DpipError
     from dpip.node.index import Index
     from dpip.store.stores import Stores
 

@@ -71,6 +71,10 @@ class ToolConnections:
         cookies = request.cookie.split(";") if request.cookie else ()
         return any(_cookie_key(request, cookie) not in self._cookies for cookie in cookies)
 
+    def is_logged_in(self, request: ToolRequest) -> bool:
+        """Return whether the host may show a tool more than others, be it for a cookie."""
+        return request.has_login or self.has_session(request)
+
     def health(self, request: ToolRequest) -> HostHealth:
         """Return what is known about the host of a request."""
         return self._host(request).health
@@ -104,10 +108,12 @@ class ToolConnections:
             response = await client.page_response(request.url, name, known, peers, follow=False)
             if response.status in TEMPORARY_STATUSES:
                 raise IndexFailure(response)
-        for cookie in () if self.has_session(request) else response.cookies:
-            self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
+        if not self.has_session(request):
+            # These cookies are no login. One that renews a session would be.
+            for cookie in response.cookies:
+                self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
         return msgspec.structs.replace(
-            response, accepts_json=request.accepts_json, has_login=request.has_login
+            response, accepts_json=request.accepts_json, has_login=self.is_logged_in(request)
         )
 
     def files(self, request: ToolRequest) -> IndexClient:

@@ -1,13 +1,15 @@
 """Who has sent a page, if not its index, and how all that they have said is forgotten.
 
-The team's node and trusted peers may tell this node what an index lists. That is a claim, and holds
-only as long as the trust in whoever made it. So their name is stored with the page, and with the
-rows of the files that it lists. The index itself has the empty name.
+The team's node, trusted peers and a cluster may tell this node what an index lists, and peers that
+it has deleted a project. That is a claim, and holds only as long as the trust in whoever made it.
+So their name is stored with the page, and with the rows of the files that it lists. The index
+itself has the empty name.
 """
 
 from __future__ import annotations
 
 import hashlib
+import logging
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -16,6 +18,8 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from dpip.store.catalog.catalog import Catalog
+
+log = logging.getLogger(__name__)
 
 TEAM_SENDER = "team:"
 PEER_SENDER = "peer:"
@@ -27,6 +31,11 @@ def cluster_sender(secret: str) -> str:
     return f"cluster:{hashlib.sha256(f'sender {secret!a}'.encode()).hexdigest()[:12]}"
 
 
+def joint_sender(*senders: str) -> str:
+    """Return the name for a page that several have contributed to. It needs the trust in all."""
+    return " ".join(sorted({name for sender in senders for name in sender.split()}))
+
+
 def forget_senders(catalog: Catalog, is_trusted: Callable[[str], bool]) -> Future[None]:
     """Delete the pages of all senders that are no longer trusted, and what was learnt from them.
 
@@ -34,13 +43,25 @@ def forget_senders(catalog: Catalog, is_trusted: Callable[[str], bool]) -> Futur
     the node's own index takes pages from others, so `catalog` is that one.
     """
 
+    def counts(sender: str) -> bool:
+        return all(map(is_trusted, sender.split()))
+
     def write(connection: sqlite3.Connection) -> None:
         senders = {*_senders(connection, "projects"), *_senders(connection, "files")}
         for sender in senders:
-            if not is_trusted(sender):
+            if not counts(sender):
                 _forget(catalog, connection, sender)
 
-    return catalog.write(write)
+    catalog.forget_unsaved(counts)
+    written = catalog.write(write)
+    written.add_done_callback(_log_failure)
+    return written
+
+
+def _log_failure(written: Future[None]) -> None:
+    # A node starts even on a full disk, and tries again at its next start.
+    if not written.cancelled() and (error := written.exception()) is not None:
+        log.warning("cannot delete the pages of senders that are no longer trusted: %s", error)
 
 
 def _senders(connection: sqlite3.Connection, table: str) -> Iterator[str]:
@@ -52,7 +73,14 @@ def _senders(connection: sqlite3.Connection, table: str) -> Iterator[str]:
 
 
 def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> None:
+    # SQLite uses the partial index only if a query repeats its condition, `sender!=''`.
     of_sender = "WHERE sender!='' AND sender=?"
+    # A quarantine of a stored archive is kept. If it is true, a lock file would otherwise install
+    # the malware from the store. If it is forged, the index's next page of the project lifts it.
+    quarantined = connection.execute(
+        "SELECT * FROM tombstones"
+        " WHERE reason='quarantined' AND key IN (SELECT sha256 FROM archives)"
+    ).fetchall()
     pages = connection.execute(f"SELECT name FROM projects {of_sender}", (sender,)).fetchall()
     for (name,) in pages:
         catalog.delete_page(connection, name)
@@ -64,4 +92,13 @@ def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> No
         f"DELETE FROM metadata WHERE (index_url, key) IN (SELECT index_url, key FROM ({files}))",
         (sender,),
     )
-    connection.execute(f"DELETE FROM files {of_sender}", (sender,))
+    connection.execute(
+        f"DELETE FROM provenance WHERE key IN (SELECT key FROM ({files}))", (sender,)
+    )
+    connection.executemany("INSERT OR IGNORE INTO tombstones VALUES (?,?,?,?,?,?,?)", quarantined)
+    # A tombstone is found through the row of its file.
+    connection.execute(
+        f"DELETE FROM files {of_sender} AND (index_url, project, filename, key) NOT IN"
+        " (SELECT index_url, project, filename, key FROM tombstones WHERE reason='quarantined')",
+        (sender,),
+    )

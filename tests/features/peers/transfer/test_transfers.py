@@ -9,7 +9,6 @@ import time
 from dataclasses import replace
 
 import pytest
-from dpip.client.trusted_senders import forget_untrusted
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.features.peers.transfer.local import (
@@ -283,7 +282,9 @@ def test_a_signed_page_counts_only_while_the_secret_does(run: Run, etag: str, se
         assert local.index.full_pages == 1
         for url, is_kept in ((first, True), (second, not secret)):
             node = local.nodes[url]
-            forget_untrusted(replace(node.settings, cluster_secret="new"), node.stored).result()
+            node.features.peers.apply_settings(replace(node.settings, cluster_secret="new"))
+            # Writes are done in order, so this one waits for the deletion.
+            node.stored.catalog.write(lambda _: None).result()
             assert (node.stored.catalog.project("demo") is not None) == is_kept
 
     run(scenario)

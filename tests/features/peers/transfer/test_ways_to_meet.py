@@ -83,7 +83,7 @@ async def releases(local: LocalNetwork, way: str) -> tuple[str, str, Archive]:
     first, second = await start(local, way, 2)
     for url, archive in ((first, old), (second, old), (first, new)):
         await local.install(url, archive)
-        await wait_idle(local.nodes[url].downloader)
+        await wait_idle(local.nodes[url].core.downloader)
         await asyncio.to_thread(local.nodes[url].stored.contents.add, archive.sha256)
     return first, second, new
 

@@ -25,13 +25,13 @@ from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client import changes
 from dpip.features.private import changes as private_changes
+from dpip.features.private.packages import PrivatePackages
 from dpip.simple.names import normalize
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.features.private.packages import PrivatePackages
 
 MAX_PERIOD = timedelta(days=36525)
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
@@ -139,7 +139,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelta | None) -> Any:
-    """Create a token that may upload some projects, or all for None; see `private_changes.add_token`."""
+    """Create a token that may upload some projects, or all of them for None."""
     now = datetime.now(UTC)
     return changes.change(
         home,
