@@ -11,6 +11,7 @@ from functools import cache, partial
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from dpip.base.handlers.requests import GET, POST
 from dpip.base.invitation import Invitation
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
@@ -69,7 +70,6 @@ from dpip.node.routing import AND_BELOW, router
 from dpip.node.supervisor import Supervisor
 from dpip.simple.server.legacy_json import JsonResponses
 from dpip.simple.server.page_responses import redirect_to_root
-from dpip.simple.server.requests import GET, POST
 from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import rebuild_archive
 from dpip.store.owner_files import Audience
@@ -80,6 +80,7 @@ if TYPE_CHECKING:
 
     from starlette.types import ASGIApp
 
+    from dpip.base.handlers.responses import Handler
     from dpip.features.peers.koi_node import PeerConfig
     from dpip.features.peers.peer import PeerStatus
     from dpip.ipfs.cid import CID
@@ -87,7 +88,6 @@ if TYPE_CHECKING:
     from dpip.node.admin.application import Operations
     from dpip.settings import Settings
     from dpip.simple.server.file_responses import ServeFile
-    from dpip.simple.server.responses import Handler
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,7 @@ import pytest
 
 from dpip.cache.files.partial_download import PartialDownload
 from dpip.ipfs.disk.archive_store import local_archive
-from dpip.simple.repository import FileUnreadable
-from dpip.simple.server.responses import status_of
+from dpip.simple.repository import FileUnreadable, status_of
 
 
 def test_reader_during_the_rename_waits_for_the_file(tmp_path: Path) -> None:

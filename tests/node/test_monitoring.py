@@ -11,10 +11,10 @@ from starlette.responses import Response
 from tests.simple import asking
 from tests.simple.asking import Answer, monitored
 
+from dpip.base.handlers.responses import StreamedResponse
 from dpip.node.monitoring.metrics import RequestStats
 from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server.responses import StreamedResponse
 
 
 def ask(stats: RequestStats, handler: Any, **headers: str) -> Answer:

@@ -9,9 +9,9 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from tests.simple.asking import Answer, ask, monitored
 
+from dpip.base.handlers.requests import GET, POST
 from dpip.node.access.policy import Access, Route
 from dpip.node.routing import AND_BELOW, router
-from dpip.simple.server.requests import GET, POST
 
 
 async def echo(_request: Request, **parameters: str) -> Response:

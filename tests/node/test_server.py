@@ -22,12 +22,13 @@ from starlette.responses import Response
 from tests.simple.asking import monitored
 
 from dpip.base.errors import PortTaken, UsageError
+from dpip.base.handlers.requests import BadRequest, resources
+from dpip.base.handlers.responses import StreamedResponse
 from dpip.node.http import server
 from dpip.node.http.asgi_adapter import application_of
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
-from dpip.simple.server.requests import BadRequest, resources
-from dpip.simple.server.responses import StreamedResponse, file_chunks
+from dpip.simple.server.file_responses import file_chunks
 
 Handler = Callable[[Any, Any, Any], Awaitable[None]]
 HOST = b"host: x\r\n"

@@ -14,6 +14,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp
 from tests.simple.asking import monitored
 
+from dpip.base.handlers.requests import GET
 from dpip.ipfs.disk.archive_store import local_archive
 from dpip.node.access.policy import Access, Route
 from dpip.node.routing import router
@@ -23,7 +24,6 @@ from dpip.simple.repository import ArrivingFile, FileNotFound, ProjectNotFound, 
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.simple.server.file_server import FileServer
 from dpip.simple.server.page_responses import PageResponses, RenderedPages, redirect_to_root
-from dpip.simple.server.requests import GET
 from dpip.store.catalog.page_values import DecodedPage
 
 _versions = itertools.count()

@@ -16,10 +16,10 @@ from starlette.responses import Response
 from tests.simple.asking import ask, monitored, request_for
 from tests.simple.fakes import FakeFiles
 
+from dpip.base.handlers.responses import checked_throughout
 from dpip.features.guard.rules import PackageBlocked
 from dpip.simple.repository import ArrivingFile, FileNotFound, WholeFile
-from dpip.simple.server.file_responses import FileResponses, RequestedFile
-from dpip.simple.server.responses import READ_SIZE, checked_throughout
+from dpip.simple.server.file_responses import READ_SIZE, FileResponses, RequestedFile
 
 KEY, SIZE = "1" * 64, 3 * READ_SIZE
 

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from tests.simple.asking import ask
 from tests.simple.fakes import FakeFiles, FakePages, application
 
+from dpip.base.handlers.conditions import Unsatisfiable, parse_range
 from dpip.simple.model import Project
-from dpip.simple.server.conditions import Unsatisfiable, parse_range
 
 CONTENT = b"0123456789"
 KEY = hashlib.sha256(CONTENT).hexdigest()

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 from starlette import routing
 from starlette.convertors import PathConvertor, register_url_convertor
 
+from dpip.base.handlers.requests import require_method
 from dpip.node.access.policy import nothing_at
-from dpip.simple.server.requests import require_method
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from starlette.responses import Response
     from starlette.types import ASGIApp
 
+    from dpip.base.handlers.responses import Handler
     from dpip.node.access.policy import Access, Endpoint, Route, View
-    from dpip.simple.server.responses import Handler
 
     Protect = Callable[[Access, Callable[[View], Endpoint]], Endpoint]
 

@@ -124,6 +124,19 @@ class ForbiddenAddress(UpstreamInvalid):
     )
 
 
+def status_of(error: DpipError) -> int:
+    """Return the HTTP status for an error."""
+    # pip, uv and poetry retry after a 503.
+    if isinstance(error, UpstreamUnavailable) and error.retry_after is not None:
+        return 503
+    # A 401 would make the client send its own login, but it is the node's that was refused.
+    if isinstance(error, AccessDenied) and error.status == 403:
+        return 403
+    if error.http_status is not None:
+        return error.http_status
+    return 502 if error.side == "theirs" else 500
+
+
 @dataclass(frozen=True, slots=True)
 class WholeFile:
     """A complete, verified file.

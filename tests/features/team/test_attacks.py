@@ -12,11 +12,11 @@ from starlette.requests import Request
 from starlette.responses import Response
 from tests.features.team.office import BAD, GOOD, Member, Office, dpip, in_office
 
+from dpip.base.handlers.requests import read_body
 from dpip.features.guard.rules import Action
 from dpip.features.guard.team_rules import TeamRules, encode_rules
 from dpip.features.team import protocol
 from dpip.node.http.asgi_adapter import application_of
-from dpip.simple.server.requests import read_body
 from koinode.signing import PrivateKey
 
 NO_RULES = protocol.RulesAnswer(2**62, encode_rules(TeamRules()), "")

@@ -18,14 +18,14 @@ from typing import TYPE_CHECKING
 from starlette.responses import StreamingResponse
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import client_address
+from dpip.base.handlers.responses import begun, checked_throughout, holding_back_last
 from dpip.features.guard.policy import CHECK_AGE, MAX_REMEMBERED
 from dpip.features.guard.rules import ContentBlocked, NoticeKind, version_of
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.gateway.request import requested_path
 from dpip.ipfs.unixfs.dag import children, get
-from dpip.simple.server.requests import client_address
-from dpip.simple.server.responses import begun, checked_throughout, holding_back_last
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -33,12 +33,12 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.base.handlers.responses import Handler
     from dpip.features.guard.policy import Guard
     from dpip.features.guard.rules import Notice
     from dpip.ipfs.blockstore import Block, Blockstore
     from dpip.ipfs.disk.archives import Archives
     from dpip.simple.server.file_responses import FileHandler, RequestedFile
-    from dpip.simple.server.responses import Handler
 
 
 log = logging.getLogger(__name__)

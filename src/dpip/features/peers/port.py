@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
     from starlette.types import ASGIApp
 
+    from dpip.base.handlers.responses import Handler
     from dpip.features.peers.network import PeerNetwork
     from dpip.settings import Settings
-    from dpip.simple.server.responses import Handler
 
 log = logging.getLogger(__name__)
 MAX_CONNECTIONS = 2048

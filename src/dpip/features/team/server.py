@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import BadRequest, header, read_body
+from dpip.base.handlers.responses import uncached
 from dpip.base.http.urls import without_urls
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.guard.team_rules import TeamRules, encode_rules
@@ -32,8 +34,6 @@ from dpip.simple.page import Freshness, PageRequest, Purpose
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
-from dpip.simple.server.requests import BadRequest, header, read_body
-from dpip.simple.server.responses import uncached
 from dpip.simple.server.upload import token_from_header
 
 if TYPE_CHECKING:

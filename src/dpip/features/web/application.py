@@ -20,13 +20,13 @@ from starlette.responses import Response
 
 from dpip import __version__
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import base_path, header, resources
+from dpip.base.handlers.responses import StreamedResponse
 from dpip.base.http.urls import without_urls
 from dpip.features.web.display import FILTERS
 from dpip.features.web.views import Views
 from dpip.features.web.visitors import SignInRequired
-from dpip.simple.repository import FileNotFound
-from dpip.simple.server.requests import base_path, header, resources
-from dpip.simple.server.responses import StreamedResponse, status_of
+from dpip.simple.repository import FileNotFound, status_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator

@@ -24,9 +24,9 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import PUBLIC_URL, base_path, header
 from dpip.base.http.addresses import is_inside, parse_address, parse_networks
 from dpip.ipfs.gateway.subdomains import Subdomain
-from dpip.simple.server.requests import PUBLIC_URL, base_path, header
 from dpip.simple.server.upload import token_from_header
 
 if TYPE_CHECKING:
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.base.handlers.responses import Handler
     from dpip.settings import Settings
-    from dpip.simple.server.responses import Handler
 
 CROSS_SITE = "dpip.cross_site"
 """Key in a request's scope: whether the request comes from another web site."""

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
 from dpip.base.http.urls import without_urls
 from dpip.features.guard.rules import PackageBlocked
-from dpip.simple.repository import LoginRequired
-from dpip.simple.server.responses import NOT_CACHED, ErrorResponse, status_of
+from dpip.simple.repository import LoginRequired, status_of
 
 if TYPE_CHECKING:
     from dpip.base.errors import DpipError

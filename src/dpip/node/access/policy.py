@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.handlers.requests import header
+from dpip.base.handlers.responses import checked_throughout
 from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
 from dpip.features.team import protocol as team_protocol
 from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
-from dpip.simple.server.requests import header
-from dpip.simple.server.responses import checked_throughout
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.base.handlers.responses import Handler
     from dpip.client.ipc.owner import Owner
     from dpip.features.guard.service import Guarding
     from dpip.ipfs.blockstore import Blockstore
     from dpip.node.access.private_packages import PackageAccess
     from dpip.simple.page import PageSource
     from dpip.simple.repository import FileSource
-    from dpip.simple.server.responses import Handler
 
     Endpoint = Callable[..., Awaitable[Response]]
     """A handler that takes arguments after the request: what the path says, such as a name."""

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
+    from dpip.base.handlers.responses import Handler
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.client.ipc.owner import Owner
     from dpip.node.index import Index
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
     from dpip.simple.page import Page, PageRequest, PageSource
     from dpip.simple.repository import ArrivingFile, FileSource, WholeFile
     from dpip.simple.server.file_responses import FileHandler, ServeFile
-    from dpip.simple.server.responses import Handler
     from dpip.store.stores import Stores
 
 

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import PlainTextResponse, Response
 
+from dpip.base.handlers.requests import header
 from dpip.base.http.node_proof import PROOF, proof
 from dpip.base.system.sockets import is_other_user
 from dpip.client.ipc.owner import SESSION_TIME
 from dpip.client.ipc.process import this_process
-from dpip.simple.server.requests import header
 from dpip.simple.server.upload import token_from_header
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ from urllib.parse import parse_qsl
 import msgspec
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.handlers.requests import GET, POST, client_address, read_body, require_method
+from dpip.base.handlers.responses import StreamedResponse, uncached
 from dpip.node.access.policy import nothing_at
-from dpip.simple.server.requests import GET, POST, client_address, read_body, require_method
-from dpip.simple.server.responses import StreamedResponse, uncached
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

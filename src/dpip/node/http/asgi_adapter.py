@@ -23,13 +23,13 @@ from aiohttp import HttpVersion10, HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 from starlette.requests import Request
 
-from dpip.simple.server.requests import open_resources
+from dpip.base.handlers.requests import open_resources
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+    from dpip.base.handlers.responses import Handler
     from dpip.node.http.connection import Connection
-    from dpip.simple.server.responses import Handler
 
 log = logging.getLogger(__name__)
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 from starlette.requests import Request
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import header, open_resources
+from dpip.base.handlers.responses import ErrorResponse
 from dpip.client.ipc.relay_protocol import PASS_THROUGH
 from dpip.ipfs.gateway.request import requested_path
 from dpip.node.access.error_answers import error_response
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.simple.server.requests import header, open_resources
-from dpip.simple.server.responses import ErrorResponse
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from starlette.responses import Response
     from starlette.types import Message, Receive, Scope, Send
 
+    from dpip.base.handlers.responses import Handler
     from dpip.node.monitoring.metrics import RequestStats
-    from dpip.simple.server.responses import Handler
 
 log = logging.getLogger(__name__)
 REQUEST_ID = b"x-request-id"

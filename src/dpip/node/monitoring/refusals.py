@@ -19,13 +19,13 @@ from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import client_address
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.relay.errors import NotOnThisIndex
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
 from dpip.simple.routing import TEAM
-from dpip.simple.server.requests import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import __version__
 from dpip.base.errors import DpipError
+from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.urls import without_urls
 from dpip.node.monitoring.logs import write_repeats
-from dpip.simple.server.responses import uncached_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable

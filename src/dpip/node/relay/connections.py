@@ -12,6 +12,7 @@ import msgspec
 from cachetools import LRUCache
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import header
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedLogin
 from dpip.base.http.urls import origin
@@ -20,7 +21,6 @@ from dpip.cache.pages.clients import IndexFailure
 from dpip.simple.client.index_client import TEMPORARY_STATUSES, IndexClient
 from dpip.simple.repository import NoResponse, NotStored
 from dpip.simple.server.file_responses import METADATA_SUFFIX
-from dpip.simple.server.requests import header
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -23,6 +23,8 @@ from urllib.parse import unquote
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import header, resources
+from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.urls import index_root, location_of
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.features.published.stand_ins import stand_in_files
@@ -38,8 +40,6 @@ from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.server.page_responses import PageResponses, naming_outage, page_request
-from dpip.simple.server.requests import header, resources
-from dpip.simple.server.responses import uncached_json
 from dpip.store.catalog.file_records import UNVERIFIED
 
 if TYPE_CHECKING:

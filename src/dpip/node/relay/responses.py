@@ -10,17 +10,17 @@ from urllib.parse import quote
 from msgspec import structs
 from starlette.responses import Response
 
+from dpip.base.handlers.conditions import is_not_modified
+from dpip.base.handlers.requests import header
+from dpip.base.handlers.responses import ErrorResponse
 from dpip.client.ipc.relay_protocol import OLDER_PAGE, ROUTED, WITHHELD_RELEASES
 from dpip.node.relay.errors import NotOnThisIndex, OtherSource
 from dpip.simple import html_codec, json_codec
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.response import PageResponse
-from dpip.simple.server.conditions import is_not_modified
 from dpip.simple.server.legacy_json import NoVulnerabilityData
 from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import STALE
-from dpip.simple.server.requests import header
-from dpip.simple.server.responses import ErrorResponse
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable

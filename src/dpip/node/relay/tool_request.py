@@ -8,6 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from dpip.base.handlers.requests import header
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.urls import origin
 from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
@@ -15,7 +16,6 @@ from dpip.simple.client.index_client import ACCEPT
 from dpip.simple.page import Freshness
 from dpip.simple.server.file_responses import METADATA_SUFFIX
 from dpip.simple.server.page_responses import freshness_of
-from dpip.simple.server.requests import header
 
 if TYPE_CHECKING:
     from starlette.requests import Request

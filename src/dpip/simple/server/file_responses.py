@@ -12,11 +12,20 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.conditions import (
+    Span,
+    Unsatisfiable,
+    is_not_modified,
+    is_range_valid,
+    parse_range,
+)
+from dpip.base.handlers.requests import BadRequest, header, resources
+from dpip.base.handlers.responses import StreamedResponse, closing, holding_back_last
 from dpip.simple.model import is_valid_filename
 from dpip.simple.render import is_file_key
 from dpip.simple.repository import (
@@ -29,16 +38,7 @@ from dpip.simple.repository import (
     Vouching,
     WholeFile,
 )
-from dpip.simple.server.conditions import (
-    Span,
-    Unsatisfiable,
-    is_not_modified,
-    is_range_valid,
-    parse_range,
-)
 from dpip.simple.server.page_responses import ONLY_STORED
-from dpip.simple.server.requests import BadRequest, header, resources
-from dpip.simple.server.responses import StreamedResponse, closing, file_chunks, holding_back_last
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
@@ -59,6 +59,8 @@ RANGES = {"accept-ranges": "bytes"}
 FOREVER = {"cache-control": "public, max-age=365000000, immutable"}
 UNSURE = {"cache-control": "no-cache"}
 BRIEFLY = {"cache-control": "max-age=600"}
+READ_SIZE = 2**18
+"""Bytes of a file that each client being served holds in memory."""
 MAX_PART = 8 * 2**20
 """Bytes of a range that are held in memory. Whoever wants more is downloading the file."""
 
@@ -273,3 +275,20 @@ async def _cut(chunks: AsyncIterator[bytes], span: Span) -> AsyncGenerator[bytes
         position += len(chunk)
         if end > 0 and start < len(chunk):
             yield chunk[start:end]
+
+
+async def file_chunks(
+    file: BinaryIO, offset: int, count: int, *, is_local: bool
+) -> AsyncGenerator[bytes]:
+    """Yield `count` bytes of a file. Raises FileNotFound if it is shorter.
+
+    A local file is read in the event loop, because a thread would cost more than the read.
+    """
+    file.seek(offset)
+    while count:
+        length = min(READ_SIZE, count)
+        data = file.read(length) if is_local else await asyncio.to_thread(file.read, length)
+        if not data:
+            raise FileNotFound("the stored file was truncated while it was being sent")
+        count -= len(data)
+        yield data

@@ -10,6 +10,7 @@ from urllib.parse import quote
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import BadRequest
 from dpip.simple.filenames import release_of
 from dpip.simple.model import version_in
 from dpip.simple.page import Freshness, PageRequest, Purpose
@@ -25,7 +26,6 @@ from dpip.simple.repository import (
 from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.page_responses import naming_outage
-from dpip.simple.server.requests import BadRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -21,6 +21,7 @@ from packaging.version import InvalidVersion, Version
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import PUBLIC_URL, header
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
@@ -28,7 +29,6 @@ from dpip.simple.page import PageRequest, Purpose
 from dpip.simple.render import file_key, served_urls
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
 from dpip.simple.server.lock_writers import locks_all_files
-from dpip.simple.server.requests import PUBLIC_URL, header
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence

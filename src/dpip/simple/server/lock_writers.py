@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from dpip.simple.server.requests import header
+from dpip.base.handlers.requests import header
 
 if TYPE_CHECKING:
     from starlette.requests import Request

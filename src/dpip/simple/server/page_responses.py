@@ -17,17 +17,17 @@ from urllib.parse import parse_qs
 from cachetools import LRUCache
 from starlette.responses import Response
 
+from dpip.base.handlers.conditions import is_not_modified
+from dpip.base.handlers.requests import BadRequest, client_address, header
+from dpip.base.handlers.responses import StreamedResponse, begun
 from dpip.simple import root
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import Freshness, PageRequest, Purpose
 from dpip.simple.render import add_gzip, add_html, render
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.server.conditions import is_not_modified
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat, accepts_gzip, choose_format
-from dpip.simple.server.requests import BadRequest, client_address, header
-from dpip.simple.server.responses import StreamedResponse, begun
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Hashable

@@ -11,7 +11,7 @@ from starlette.requests import ClientDisconnect
 from starlette.responses import PlainTextResponse
 
 from dpip.base.errors import DpipError
-from dpip.simple.server.requests import POST, header, require_method
+from dpip.base.handlers.requests import POST, header, require_method
 from dpip.simple.server.upload import (
     UploadForbidden,
     UploadInvalid,

@@ -26,12 +26,13 @@ import msgspec
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import client_address, header, resources
+from dpip.base.handlers.responses import StreamedResponse
 from dpip.features.peers.client import HELLO, ROOT, Hello
 from dpip.features.peers.peer import PeerLocation
 from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind, Stage, proof
 from dpip.features.peers.table import MAX_PEERS
-from dpip.simple.server.requests import client_address, header, resources
-from dpip.simple.server.responses import StreamedResponse, file_chunks
+from dpip.simple.server.file_responses import file_chunks
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

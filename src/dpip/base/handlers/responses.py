@@ -1,4 +1,4 @@
-"""What handlers return: streamed bodies, checks on them, and the HTTP status of errors.
+"""What handlers return: streamed bodies, checks on them, and errors.
 
 A handler takes a request and returns a response, or raises a `DpipError`. It never sends anything
 itself. So a rule around a handler is a plain function: it awaits the handler, and then changes the
@@ -7,17 +7,15 @@ headers of the response or catches the error.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 from collections.abc import AsyncGenerator
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any
 
 from starlette.responses import Response, StreamingResponse
 
 from dpip.base.errors import DpipError
-from dpip.simple.repository import AccessDenied, FileNotFound, UpstreamUnavailable
-from dpip.simple.server.requests import resources
+from dpip.base.handlers.requests import resources
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable, Awaitable, Callable
@@ -30,8 +28,6 @@ if TYPE_CHECKING:
     Check = Callable[[], Awaitable[object]]
     """Raises a DpipError if a response must not be sent, or not any further."""
 
-READ_SIZE = 2**18
-"""Bytes of a file that each client being served holds in memory."""
 NOT_CACHED = {"cache-control": "no-store", "x-content-type-options": "nosniff"}
 
 
@@ -75,19 +71,6 @@ class ErrorResponse(Response):
         await send({"type": "http.response.body", "body": self.body})
 
 
-def status_of(error: DpipError) -> int:
-    """Return the HTTP status for an error."""
-    # pip, uv and poetry retry after a 503.
-    if isinstance(error, UpstreamUnavailable) and error.retry_after is not None:
-        return 503
-    # A 401 would make the client send its own login, but it is the node's that was refused.
-    if isinstance(error, AccessDenied) and error.status == 403:
-        return 403
-    if error.http_status is not None:
-        return error.http_status
-    return 502 if error.side == "theirs" else 500
-
-
 def uncached(body: bytes, content_type: str, status: int = 200) -> Response:
     """Return a response of any type that must not be cached."""
     return Response(body, status, {"content-type": content_type, **NOT_CACHED})
@@ -120,23 +103,6 @@ async def _checked(chunks: AsyncIterable[Any], check: Check) -> AsyncGenerator[b
         async for chunk in chunks:
             await check()
             yield chunk
-
-
-async def file_chunks(
-    file: BinaryIO, offset: int, count: int, *, is_local: bool
-) -> AsyncGenerator[bytes]:
-    """Yield `count` bytes of a file. Raises FileNotFound if it is shorter.
-
-    A local file is read in the event loop, because a thread would cost more than the read.
-    """
-    file.seek(offset)
-    while count:
-        length = min(READ_SIZE, count)
-        data = file.read(length) if is_local else await asyncio.to_thread(file.read, length)
-        if not data:
-            raise FileNotFound("the stored file was truncated while it was being sent")
-        count -= len(data)
-        yield data
 
 
 async def holding_back_last(

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from starlette.requests import Request
 
-from dpip.simple.server.requests import BadRequest, read_body
+from dpip.base.handlers.requests import BadRequest, read_body
 
 
 @pytest.mark.parametrize(
