@@ -27,8 +27,8 @@ from msgspec.structs import replace
 from dpip.base.http.pip_config import pip_indexes
 from dpip.settings import load
 from dpip.simple.client.index_client import IndexClient
-from dpip.simple.json_codec import decode_project, encode_project
-from dpip.simple.render import compress
+from dpip.simple.codecs.json_codec import decode_json_page, encode_json_page
+from dpip.simple.codecs.rendering import compress
 from dpip.simple.repository import ProjectNotFound
 
 PIECE = 2**16
@@ -56,13 +56,15 @@ class RecordedIndex:
         name = request.match_info["name"]
         await self._delay(request)
         if name not in self._pages:
-            project = decode_project(await self._recorded_page(name))
+            project = decode_json_page(await self._recorded_page(name))
             self._origins |= {file.filename: file.url for file in project.files}
             files = tuple(
                 replace(file, url=f"{self._url}/files/{file.filename}", core_metadata=None)
                 for file in project.files
             )
-            self._pages[name] = compress(encode_project(dataclasses.replace(project, files=files)))
+            self._pages[name] = compress(
+                encode_json_page(dataclasses.replace(project, files=files))
+            )
         await self._transmit(len(self._pages[name]))
         return web.Response(body=self._pages[name], headers=PAGE_HEADERS)
 
@@ -103,7 +105,7 @@ class RecordedIndex:
         path = self._folder / f"{name}.json"
         if not path.exists():
             try:
-                _save(path, encode_project(await self._upstream.project(name)))
+                _save(path, encode_json_page(await self._upstream.project(name)))
             except ProjectNotFound:
                 raise web.HTTPNotFound from None
         return path.read_bytes()

@@ -16,7 +16,7 @@ from msgspec import structs
 
 from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import File, Project, ProjectEntry
-from dpip.simple.response import Validators
+from dpip.simple.page import Validators
 from dpip.store.catalog import schema, triggers
 from dpip.store.catalog.file_records import key_prefix
 from dpip.store.catalog.page_values import encode_value

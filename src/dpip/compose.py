@@ -68,8 +68,7 @@ from dpip.node.relay.default_indexes import DefaultIndexes
 from dpip.node.relay.relay import Relay
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.supervisor import Supervisor
-from dpip.simple.server.legacy_json import JsonResponses
-from dpip.simple.server.page_responses import redirect_to_root
+from dpip.simple.server import JsonResponses, redirect_to_root
 from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import rebuild_archive
 from dpip.store.owner_files import Audience
@@ -87,7 +86,7 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Endpoint
     from dpip.node.admin.application import Operations
     from dpip.settings import Settings
-    from dpip.simple.server.file_responses import ServeFile
+    from dpip.simple.server import ServeFile
 
 
 @dataclass(frozen=True, slots=True)

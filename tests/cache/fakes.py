@@ -14,13 +14,13 @@ from msgspec import structs
 
 from dpip.simple.client.index_client import Fetched, FileStream, Range
 from dpip.simple.model import File, Project, ProjectEntry
+from dpip.simple.page import Validators
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.response import Validators
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator

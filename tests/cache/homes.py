@@ -17,8 +17,8 @@ from dpip.cache.pages.clients import NodeClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.writes import PageWrites
 from dpip.ipfs.disk.archive_store import LocalArchives
+from dpip.simple.codecs.rendering import render
 from dpip.simple.page import Freshness, PageRequest, Purpose
-from dpip.simple.render import render
 from dpip.store.catalog.catalog import Catalog
 
 if TYPE_CHECKING:

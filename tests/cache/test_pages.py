@@ -18,9 +18,8 @@ from dpip.features.mirror.rules.read_metadata import MetadataFilter
 from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import File, Project
-from dpip.simple.page import Freshness
+from dpip.simple.page import Freshness, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.response import Validators
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.records import PageRecord
 

@@ -14,7 +14,7 @@ from tests.simple.fixture_index import Archive, wheel
 from dpip.cli import main
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.simple.archive_metadata import Distribution
-from dpip.simple.server.upload import Upload
+from dpip.simple.upload import Upload
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import maintain, opened

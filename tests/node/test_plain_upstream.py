@@ -10,7 +10,7 @@ from tests.simple.fixture_index import FixtureIndex, Switches, sdist, wheel
 
 from dpip.features.mirror import mirror
 from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.simple import json_codec
+from dpip.simple.codecs import decode_json_page
 from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
@@ -59,7 +59,7 @@ def test_first_sync_is_complete_and_later_ones_are_incremental(
         assert found.read() == archive.content
     page = catalog.page("plain")
     assert page is not None
-    told = {file.filename: file for file in json_codec.decode_project(page.json).files}
+    told = {file.filename: file for file in decode_json_page(page.json).files}
     for archive in (NEW, SOURCE):
         file = told[archive.filename]
         assert (file.size, file.sha256) == (len(archive.content), archive.sha256)

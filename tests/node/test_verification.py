@@ -22,7 +22,7 @@ from dpip.features.mirror.check import verify as scan
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
-from dpip.simple.server.upload import Upload
+from dpip.simple.upload import Upload
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import opened

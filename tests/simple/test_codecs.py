@@ -16,7 +16,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from dpip.simple import html_codec, json_codec
+from dpip.simple.codecs import (
+    decode_html_page,
+    decode_json_page,
+    encode_html_page,
+    encode_json_page,
+)
+from dpip.simple.codecs.project_list import (
+    HtmlListReader,
+    JsonListReader,
+    ListReader,
+    encode_html,
+    encode_json,
+)
+from dpip.simple.codecs.rendering import file_key, is_file_key, render
 from dpip.simple.model import (
     File,
     Namespace,
@@ -27,15 +40,7 @@ from dpip.simple.model import (
     versions_of,
 )
 from dpip.simple.names import normalize
-from dpip.simple.render import file_key, is_file_key, render
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.root import (
-    HtmlListReader,
-    JsonListReader,
-    ListReader,
-    encode_html,
-    encode_json,
-)
 
 text = st.text(st.characters(codec="utf-8", exclude_categories=["Cs", "Cc"]), max_size=20)
 digest = st.text("0123456789abcdef", min_size=64, max_size=64)
@@ -83,7 +88,7 @@ def located(project: Project) -> Project:
 @given(projects)
 def test_json_round_trip(project: Project) -> None:
     project = located(project)
-    assert json_codec.decode_project(json_codec.encode_project(project)) == project
+    assert decode_json_page(encode_json_page(project)) == project
 
 
 @pytest.mark.parametrize(
@@ -99,7 +104,7 @@ def test_json_round_trip(project: Project) -> None:
 )
 def test_namespaces_are_served_as_upstream_gives_them(keys: dict[str, Any], version: str) -> None:
     raw = json.dumps({"name": "foo-b-c", "files": [], **keys}).encode()
-    page = json.loads(json_codec.encode_project(json_codec.decode_project(raw)))
+    page = json.loads(encode_json_page(decode_json_page(raw)))
     assert {key: page[key] for key in page if key == "namespaces"} == keys
     assert page["meta"]["api-version"] == version
 
@@ -107,17 +112,17 @@ def test_namespaces_are_served_as_upstream_gives_them(keys: dict[str, Any], vers
 @given(projects)
 def test_html_round_trip(project: Project) -> None:
     project = located(project)
-    raw = html_codec.encode_project(project)
+    raw = encode_html_page(project)
     plain = tuple(structs.replace(file, size=None) for file in project.files)
     expected = replace(project, files=plain, versions=versions_of(plain), namespaces=None)
-    assert html_codec.decode_project(raw, name=project.name) == expected
+    assert decode_html_page(raw, name=project.name) == expected
 
 
 @given(st.binary(max_size=300))
 def test_any_input_raises_only_upstream_invalid(raw: bytes) -> None:
     for decode in (
-        json_codec.decode_project,
-        lambda raw: html_codec.decode_project(raw, name="x", base_url="http://h/"),
+        decode_json_page,
+        lambda raw: decode_html_page(raw, name="x", base_url="http://h/"),
     ):
         with contextlib.suppress(UpstreamInvalid):
             assert isinstance(decode(raw), Project)
@@ -137,16 +142,16 @@ def test_any_input_raises_only_upstream_invalid(raw: bytes) -> None:
 )
 def test_json_with_wrong_types_raises_upstream_invalid(value: Any) -> None:
     with contextlib.suppress(UpstreamInvalid):
-        json_codec.decode_project(json.dumps(value).encode())
+        decode_json_page(json.dumps(value).encode())
 
 
 @given(st.text(st.sampled_from("<>a href=\"'/&;!-#base"), max_size=200))
 def test_malformed_html_is_accepted(soup: str) -> None:
-    html_codec.decode_project(soup.encode(), name="x", base_url="http://h/")
+    decode_html_page(soup.encode(), name="x", base_url="http://h/")
 
 
 def one(html: str, base_url: str = "https://host/simple/x/") -> File:
-    (file,) = html_codec.decode_project(html.encode(), name="x", base_url=base_url).files
+    (file,) = decode_html_page(html.encode(), name="x", base_url=base_url).files
     return file
 
 
@@ -220,7 +225,7 @@ def test_both_names_of_metadata_in_html(attributes: str, metadata: Any) -> None:
 def test_both_names_of_metadata_in_json(keys: dict[str, Any], metadata: Any) -> None:
     row = {"filename": "x.whl", "url": "u", "hashes": {}, **keys}
     raw = json.dumps({"name": "x", "files": [row]}).encode()
-    assert json_codec.decode_project(raw).files[0].core_metadata == metadata
+    assert decode_json_page(raw).files[0].core_metadata == metadata
 
 
 @pytest.mark.parametrize(
@@ -229,7 +234,7 @@ def test_both_names_of_metadata_in_json(keys: dict[str, Any], metadata: Any) -> 
 def test_yanked_in_json(value: Any, yanked: str | None) -> None:
     row = {"filename": "x.whl", "url": "u", "hashes": {}, "yanked": value}
     raw = json.dumps({"name": "x", "files": [row]}).encode()
-    assert json_codec.decode_project(raw).files[0].yanked == yanked
+    assert decode_json_page(raw).files[0].yanked == yanked
 
 
 @pytest.mark.parametrize(
@@ -239,13 +244,13 @@ def test_other_major_versions_are_refused(version: str, ok: bool) -> None:
     page = json.dumps({"meta": {"api-version": version}, "name": "x", "files": []}).encode()
     html = f'<meta name="pypi:repository-version" content="{version}">'.encode()
     if ok:
-        json_codec.decode_project(page)
-        html_codec.decode_project(html, name="x")
+        decode_json_page(page)
+        decode_html_page(html, name="x")
         return
     with pytest.raises(UpstreamInvalid, match="version"):
-        json_codec.decode_project(page)
+        decode_json_page(page)
     with pytest.raises(UpstreamInvalid, match="version"):
-        html_codec.decode_project(html, name="x")
+        decode_html_page(html, name="x")
 
 
 @pytest.mark.parametrize("name", ["../x.whl", "a/b.whl", "..", ".", "a\\b", "a\0", "", "C:x", "\n"])
@@ -253,7 +258,7 @@ def test_files_with_unsafe_names_are_omitted(name: str) -> None:
     good = {"filename": "x-1.whl", "url": "u", "hashes": {}}
     bad = {"filename": name, "url": "u", "hashes": {}}
     raw = json.dumps({"name": "x", "files": [bad, good]}).encode()
-    assert [file.filename for file in json_codec.decode_project(raw).files] == ["x-1.whl"]
+    assert [file.filename for file in decode_json_page(raw).files] == ["x-1.whl"]
     html = '<a href="..%2Fx.whl">a</a><a href="https://h/%00.whl">b</a><a href="x-1.whl">c</a>'
     assert one(html).filename == "x-1.whl"
 
@@ -374,4 +379,4 @@ def test_project_list_with_a_huge_entry_is_rejected() -> None:
 )
 def test_serial_can_be_a_string(said: object, expected: int | None) -> None:
     body = {"meta": {"api-version": "1.0", "_last-serial": said}, "name": "a", "files": []}
-    assert json_codec.decode_project(json.dumps(body).encode()).last_serial == expected
+    assert decode_json_page(json.dumps(body).encode()).last_serial == expected

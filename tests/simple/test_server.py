@@ -17,8 +17,8 @@ from msgspec import structs
 from tests.simple.asking import Answer, ask
 from tests.simple.fakes import FakeFiles, FakePages, application
 
+from dpip.simple.codecs.rendering import render
 from dpip.simple.model import File, Project
-from dpip.simple.render import render
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server.page_responses import STALE_MARK
 

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from tests.simple.asking import ask, monitored
 from tests.simple.test_archive_metadata import METADATA, write_wheel
 
-from dpip.simple.server.upload import (
+from dpip.simple.server.upload_server import UploadServer
+from dpip.simple.upload import (
     MAX_FIELD_BYTES,
     FileExists,
     TokenPermissions,
@@ -23,7 +24,6 @@ from dpip.simple.server.upload import (
     read_form,
     token_from_header,
 )
-from dpip.simple.server.upload_server import UploadServer
 
 BOUNDARY = "b0und4ry"
 CONTENT_TYPE = f'multipart/form-data; boundary="{BOUNDARY}"'

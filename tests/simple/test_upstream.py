@@ -16,13 +16,13 @@ from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.base.http.connection_settings import from_environment
 from dpip.simple.client.index_client import IndexClient, is_retryable, metadata_url
+from dpip.simple.page import Validators
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.response import Validators
 
 T = TypeVar("T")
 DEMO = wheel("demo", "1.0", requires=["other>=2"], requires_python=">=3.8", size=300_000)

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dpip.simple.urls import are_absolute_urls, join_url
+from dpip.simple.codecs.urls import are_absolute_urls, join_url
 
 
 @given(

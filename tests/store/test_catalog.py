@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from tests.cache.fakes import busy_writer
 
+from dpip.simple.codecs.rendering import render
 from dpip.simple.model import File, Project
-from dpip.simple.render import render
-from dpip.simple.response import PageResponse
+from dpip.simple.page import PageResponse
 from dpip.store.catalog import catalog as catalog_module
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import to_records

@@ -16,7 +16,7 @@ from dpip.cache.files.files import Files
 from dpip.ipfs.disk import size_limit
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.repository import ArrivingFile
-from dpip.simple.server.upload import Upload
+from dpip.simple.upload import Upload
 from dpip.store.content_store import limit_of, maintain, opened, rebuild_archive
 from dpip.store.databases import Databases
 

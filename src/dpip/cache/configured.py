@@ -29,7 +29,7 @@ from dpip.base.http.pip_config import configuration, public_index, upstream_of
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
-from dpip.simple.client.index_client import Fetched, IndexClient
+from dpip.simple.client import Fetched, IndexClient
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import (
     AccessDenied,
@@ -43,10 +43,9 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.settings import Settings
-    from dpip.simple.client.changelog import Changelog
-    from dpip.simple.client.index_client import FileStream, PageExchange, Range
+    from dpip.simple.client import Changelog, FileStream, PageExchange, Range
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.response import Validators
+    from dpip.simple.page import Validators
 
 
 log = logging.getLogger(__name__)

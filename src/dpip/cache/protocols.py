@@ -8,9 +8,9 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from contextlib import AbstractAsyncContextManager
 
-    from dpip.simple.client.index_client import Fetched, FileStream, Range
+    from dpip.simple.client import Fetched, FileStream, Range
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.response import Validators
+    from dpip.simple.page import Validators
     from dpip.store.catalog.file_records import FileRecord
 
 

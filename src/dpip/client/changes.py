@@ -21,7 +21,7 @@ from dpip.features.guard.store import RulingLog
 from dpip.features.private.packages import NoSuchToken, format_time
 from dpip.simple.archive_metadata import describe
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, normalize_route
-from dpip.simple.server.upload import Upload
+from dpip.simple.upload import Upload
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.private.packages import PrivatePages
 from dpip.features.private.uploads import PrivateUploads
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, routed_entries
-from dpip.simple.server.page_responses import RenderedPages
+from dpip.simple.server import RenderedPages
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:

@@ -1,1 +1,71 @@
-"""Package index protocol (Simple repository API): model, encodings, client and server."""
+"""The protocol of package indexes (the Simple repository API): model, client and server.
+
+Ask the index at `index_url` for a project, in whichever format it has, and write the page as HTML:
+
+    >>> import asyncio
+    >>> from contextlib import aclosing
+    >>> from dpip.simple import IndexClient, decode_html_page, encode_html_page, normalize
+    >>> async def fetch(name):
+    ...     async with aclosing(IndexClient(index_url)) as client:
+    ...         return await client.project(normalize(name))
+    >>> project = asyncio.run(fetch("Desk_Lamp"))
+    >>> project.name, project.versions
+    ('desk-lamp', ('1.0', '2.0'))
+    >>> html = encode_html_page(project)
+    >>> [file.filename for file in decode_html_page(html, name=project.name).files]
+    ['desk_lamp-1.0-py3-none-any.whl', 'desk_lamp-2.0-py3-none-any.whl']
+
+The names in `__all__` are enough to read an index. The whole interface is these twelve modules, and
+an import contract keeps the rest of dpip to them:
+
+    names              normalized project names
+    filenames          what the name of a wheel or an sdist says, and whether it is safe
+    model              `Project` and `File`: what a page says
+    codecs             pages as JSON and as HTML
+    page               a request for a page, the index's response, and filters
+    repository         the errors, and what a server needs of a source of files
+    routing            the one source of each project name
+    archive_metadata   the metadata in wheels and sdists
+    provenance         attestations, and their verification
+    upload             the form that twine sends, and its checks
+    client             requests to an index, with aiohttp
+    server             answers to package tools, with Starlette
+
+Only the last two load a library for HTTP. Commands import the others when they start, and this
+module with them, so it imports its own names only when they are first used.
+"""
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from dpip.simple.client import IndexClient
+    from dpip.simple.codecs import (
+        decode_html_page,
+        decode_json_page,
+        encode_html_page,
+        encode_json_page,
+    )
+    from dpip.simple.model import File, Project
+    from dpip.simple.names import normalize
+    from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+else:
+
+    def __getattr__(name: str) -> object:
+        from dpip.base.lazy_names import find_name  # noqa: PLC0415 - commands do without it
+
+        return find_name(__name__, ["names", "model", "repository", "codecs", "client"], name)
+
+
+__all__ = [
+    "File",
+    "IndexClient",
+    "Project",
+    "ProjectNotFound",
+    "UpstreamInvalid",
+    "UpstreamUnavailable",
+    "decode_html_page",
+    "decode_json_page",
+    "encode_html_page",
+    "encode_json_page",
+    "normalize",
+]

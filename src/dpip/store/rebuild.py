@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.simple.archive_metadata import read_distribution
+from dpip.simple.codecs import decode_json_page
 from dpip.simple.filenames import project_from_filename
-from dpip.simple.json_codec import decode_project
 from dpip.simple.model import File, Project
 from dpip.simple.routing import PRIVATE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
@@ -66,7 +66,7 @@ def relist_uploads(
         record, page = catalog.page_record(name), catalog.page(name)
         if record is None or page is None or record.source != PRIVATE:
             continue
-        for file in decode_project(page.json).files:
+        for file in decode_json_page(page.json).files:
             try:
                 with stored(file.sha256 or "", file.filename).as_file() as path:
                     private.restore_file(file, read_distribution(path, file.filename))

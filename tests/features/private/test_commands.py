@@ -10,7 +10,7 @@ import pytest
 
 from dpip.cli import main
 from dpip.simple.archive_metadata import Distribution
-from dpip.simple.server.upload import Upload
+from dpip.simple.upload import Upload
 from dpip.store.databases import Databases
 
 

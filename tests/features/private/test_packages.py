@@ -10,7 +10,7 @@ import pytest
 from dpip.base.errors import HomeNotWritable
 from dpip.features.private.packages import NoSuchFile, NoSuchToken, PrivatePackages
 from dpip.simple.archive_metadata import Distribution
-from dpip.simple.server.upload import FileExists, Upload
+from dpip.simple.upload import FileExists, Upload
 from dpip.store.databases import Databases
 
 NOW = "2026-01-01T00:00:00Z"

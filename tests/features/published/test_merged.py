@@ -24,8 +24,8 @@ from dpip.features.published.subscribed import PublishedIndex
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import File, Project
+from dpip.simple.page import Validators
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.response import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.catalog import Catalog
 

@@ -8,8 +8,8 @@ from tests.cache.fakes import FakeIndex
 from dpip.cache.files.fetchers import FilesByScheme
 from dpip.features.published.subscribed import NoHead, OrderedIndexes
 from dpip.simple.client.index_client import Fetched
+from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.response import Validators
 
 
 class Failing(FakeIndex):

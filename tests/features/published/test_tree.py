@@ -14,7 +14,7 @@ from dpip.features.published.tree import (
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.unixfs import dag, files
-from dpip.simple import html_codec, json_codec
+from dpip.simple.codecs import decode_html_page, decode_json_page
 from dpip.simple.model import File, Project
 
 PAGE = Project(
@@ -50,8 +50,8 @@ def test_page_lists_the_stored_files() -> None:
     entries = {entry.name: entry.cid for entry in dag.entries(store, directory)}
     assert content(store, entries["thing-2-py3-none-any.whl"]) == b"whl"
     assert content(store, entries["thing-2-py3-none-any.whl.metadata"]) == b"Name: thing\n"
-    html = html_codec.decode_project(content(store, entries["index.html"]), name="thing")
-    json = json_codec.decode_project(content(store, entries["index.json"]))
+    html = decode_html_page(content(store, entries["index.html"]), name="thing")
+    json = decode_json_page(content(store, entries["index.json"]))
     assert [file.filename for file in html.files] == [file.filename for file in json.files]
 
 

@@ -21,7 +21,7 @@ from dpip.features.private.packages import ImportedFile
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
-from dpip.simple.server.upload import UploadForbidden
+from dpip.simple.upload import UploadForbidden
 
 TOOL, IMPOSTOR = wheel("acme-tool", "1.0"), wheel("acme-tool", "99.0")
 

@@ -25,7 +25,7 @@ from dpip.cache.files.partial_download import Editions, PartialDownload, delete_
 from dpip.cache.files.sources import FileRequest, StoredCopy
 from dpip.cache.files.traffic import Traffic
 from dpip.home import disk_errors
-from dpip.simple.client.index_client import is_retryable
+from dpip.simple.client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord

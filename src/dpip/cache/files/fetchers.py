@@ -9,8 +9,8 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
 
     from dpip.cache.protocols import FileFetcher
-    from dpip.simple.client.index_client import FileStream, Range
-    from dpip.simple.response import Validators
+    from dpip.simple.client import FileStream, Range
+    from dpip.simple.page import Validators
 
 
 class FilesByUrl:

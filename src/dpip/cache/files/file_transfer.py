@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.partial_download import Editions, PartialDownload
     from dpip.cache.files.sources import BlobReader, FileRequest
-    from dpip.simple.client.index_client import Range
+    from dpip.simple.client import Range
 
 MAX_MISMATCHES = 6
 """Wrong files with untrusted bytes after which only trusted sources are asked."""

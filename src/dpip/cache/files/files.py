@@ -24,7 +24,7 @@ from dpip.cache.protocols import fetcher_for
 from dpip.ipfs.archive.zips import TAIL
 from dpip.ipfs.disk.archive_store import RemoteStoreError
 from dpip.simple.archive_metadata import MAX_METADATA
-from dpip.simple.client.index_client import metadata_url
+from dpip.simple.client import metadata_url
 from dpip.simple.repository import (
     AccessDenied,
     ArrivingFile,
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.partial_download import Editions, PartialDownload
     from dpip.cache.protocols import FileFetcher
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
-    from dpip.simple.client.index_client import FileStream
+    from dpip.simple.client import FileStream
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 

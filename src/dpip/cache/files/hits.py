@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.cache.files.traffic import Traffic
-    from dpip.simple.server.file_responses import FileHandler, RequestedFile
+    from dpip.simple.server import FileHandler, RequestedFile
 
 
 def counting_hits(serve: FileHandler, traffic: Traffic) -> FileHandler:

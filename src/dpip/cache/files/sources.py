@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dpip.cache.protocols import fetcher_for
 from dpip.ipfs.disk.archive_store import SharedArchiveStore
-from dpip.simple.client.index_client import is_retryable
+from dpip.simple.client import is_retryable
+from dpip.simple.page import Validators
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid, UpstreamUnavailable
-from dpip.simple.response import Validators
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.traffic import MissReason
     from dpip.cache.protocols import FileFetcher
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
-    from dpip.simple.client.index_client import FileStream, Range
+    from dpip.simple.client import FileStream, Range
     from dpip.store.catalog.file_records import FileRecord
 
 MAX_INTERRUPTIONS = 5

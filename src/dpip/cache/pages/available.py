@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from cachetools import TTLCache
 from msgspec import structs
 
+from dpip.simple.codecs import file_key, file_keys
 from dpip.simple.filenames import release_of
 from dpip.simple.model import version_in, with_files
 from dpip.simple.page import Freshness, Purpose
-from dpip.simple.render import file_key, file_keys
 from dpip.simple.repository import ProjectNotFound
 from dpip.store.catalog.file_records import to_record
 

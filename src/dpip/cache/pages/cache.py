@@ -34,9 +34,9 @@ from dpip.cache.pages.freshness import (
 )
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import FilteringFetcher
-from dpip.simple.client.index_client import decoded
+from dpip.simple.client import decoded
 from dpip.simple.model import ProjectEntry
-from dpip.simple.page import Page, PageRequest
+from dpip.simple.page import Page, PageRequest, PageResponse
 from dpip.simple.repository import (
     AccessDenied,
     NoResponse,
@@ -44,7 +44,6 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.records import PageRecord
@@ -57,7 +56,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.cache.pages.clients import NodeClient, PageClient
     from dpip.cache.pages.writes import PageWrites
-    from dpip.simple.client.index_client import Fetched
+    from dpip.simple.client import Fetched
     from dpip.simple.model import Project
     from dpip.simple.page import PageContent
     from dpip.store.catalog.catalog import Catalog

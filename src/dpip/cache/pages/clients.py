@@ -14,10 +14,9 @@ if TYPE_CHECKING:
     from dpip.cache.outages import HostHealth
     from dpip.cache.pages.freshness import FreshnessPolicy
     from dpip.cache.protocols import PageFetcher
-    from dpip.simple.client.index_client import Fetched
+    from dpip.simple.client import Fetched
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.page import PageContent
-    from dpip.simple.response import PageResponse, Validators
+    from dpip.simple.page import PageContent, PageResponse, Validators
 
 
 class IndexRefusal(ProjectNotFound):

@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec import structs
 
 from dpip.cache.configured import Probe
-from dpip.simple.client.index_client import Fetched, decoded, received
+from dpip.simple.client import Fetched, decoded, received
 from dpip.simple.repository import UpstreamUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from dpip.cache.configured import ConfiguredIndex
-    from dpip.simple.client.index_client import PageExchange
+    from dpip.simple.client import PageExchange
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.response import PageResponse, Validators
+    from dpip.simple.page import PageResponse, Validators
 
 
 class PageCopies(Protocol):

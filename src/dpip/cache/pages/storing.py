@@ -12,7 +12,7 @@ from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import removal_reasons
 
 if TYPE_CHECKING:
-    from dpip.simple.client.index_client import Fetched
+    from dpip.simple.client import Fetched
     from dpip.store.catalog.catalog import Catalog
 
 

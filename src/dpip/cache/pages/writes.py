@@ -15,7 +15,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.simple.client.index_client import QUICK
+from dpip.simple.client import QUICK
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator

@@ -26,9 +26,9 @@ from packaging.utils import canonicalize_version
 from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.simple.codecs import file_keys
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
-from dpip.simple.render import file_keys
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.rules import Notice
     from dpip.ipfs.blockstore import Block, Blockstore
     from dpip.ipfs.disk.archives import Archives
-    from dpip.simple.server.file_responses import FileHandler, RequestedFile
+    from dpip.simple.server import FileHandler, RequestedFile
 
 
 log = logging.getLogger(__name__)

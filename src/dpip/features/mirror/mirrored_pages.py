@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.read_metadata import ReadMetadata
-    from dpip.simple.client.index_client import Fetched
+    from dpip.simple.client import Fetched
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.response import Validators
+    from dpip.simple.page import Validators
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)

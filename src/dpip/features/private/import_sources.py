@@ -18,8 +18,7 @@ from dpip.base.http.async_transport import AsyncTransport
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root
 from dpip.simple.archive_metadata import parse_metadata, read_metadata
-from dpip.simple.client.index_client import IndexClient
-from dpip.simple.client.transport import ask, body
+from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.filenames import release_of
 from dpip.simple.model import SDIST_SUFFIXES, File, is_valid_name
 from dpip.simple.names import normalize

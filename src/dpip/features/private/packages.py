@@ -16,20 +16,20 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client import Fetched
 from dpip.simple.filenames import release_key
 from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.names import normalize
+from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.response import Validators
-from dpip.simple.server.upload import FileExists, TokenPermissions
+from dpip.simple.upload import FileExists, TokenPermissions
 
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import AsyncIterator, Iterable, Sequence
 
     from dpip.simple.archive_metadata import Distribution
-    from dpip.simple.server.upload import Upload
+    from dpip.simple.upload import Upload
     from dpip.store.state import State
 
 TOKEN_PREFIX = "dpip-"

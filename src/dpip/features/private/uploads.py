@@ -23,7 +23,7 @@ from dpip.simple.archive_metadata import describe
 from dpip.simple.filenames import is_distribution_of
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes
-from dpip.simple.server.upload import FileExists, Upload, UploadForbidden
+from dpip.simple.upload import FileExists, Upload, UploadForbidden
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import ipfs_errors
 

@@ -33,7 +33,7 @@ from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwrit
 from dpip.ipfs.unixfs import dag, files, hamt
 from dpip.ipfs.unixfs.nodes import Kind
 from dpip.ipfs.wrappers import BlockstoreWrapper
-from dpip.simple import json_codec
+from dpip.simple.codecs import decode_json_page
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -107,7 +107,7 @@ class Keeper:
         """Make a project's stored archives available by their CIDs, with their metadata files."""
         with contextlib.suppress(NoLink, InvalidPath, DpipError):
             folder = dag.resolve(self.blocks, root, [name]).cid
-            page = json_codec.decode_project(self._keep_file(folder, JSON_PAGE))
+            page = decode_json_page(self._keep_file(folder, JSON_PAGE))
             for file in page.files:
                 with contextlib.suppress(NoLink):
                     self._keep_archive(folder, file)
@@ -115,7 +115,7 @@ class Keeper:
     def missing_file(self, root: CID, name: str) -> CID | None:
         """Return one of a project's archives that the home has in no form, or None."""
         folder, archives = dag.resolve(self.blocks, root, [name]).cid, self._archives
-        for file in reversed(json_codec.decode_project(self._keep_file(folder, JSON_PAGE)).files):
+        for file in reversed(decode_json_page(self._keep_file(folder, JSON_PAGE)).files):
             if not (file.sha256 and archives.files.find(file.sha256, file.filename)):
                 with contextlib.suppress(NoLink):
                     cid = dag.resolve(self.blocks, folder, [file.filename]).cid

@@ -28,11 +28,11 @@ from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.protocols import FilteringFetcher
 from dpip.features.published.subscribed import SCHEME, NoHead
 from dpip.ipfs.names.records import write_atomically
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client import Fetched
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import Project, versions_of
+from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
-from dpip.simple.response import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.tombstones import QUARANTINED
 
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.published.subscribed import PublishedIndex
-    from dpip.simple.client.index_client import FileStream
+    from dpip.simple.client import FileStream
     from dpip.simple.model import ProjectEntry
     from dpip.store.catalog.catalog import Catalog
 

@@ -30,7 +30,7 @@ from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
 from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs import dag, files
-from dpip.simple import json_codec
+from dpip.simple.codecs import decode_json_page
 from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
@@ -148,7 +148,7 @@ def _of_project(
 ) -> Iterator[VerifiedFile]:
     with _blaming(path, f"the page of {name}"):
         cid = dag.resolve(blocks, directory, [JSON_PAGE]).cid
-        page = json_codec.decode_project(b"".join(files.read(blocks, cid, 0, MAX_PAGE)))
+        page = decode_json_page(b"".join(files.read(blocks, cid, 0, MAX_PAGE)))
         for file in page.files:
             if not is_sha256(file.sha256 or "") or not is_safe_filename(file.filename):
                 raise UpstreamInvalid(f"{file.filename!r} has an invalid name or no SHA-256")

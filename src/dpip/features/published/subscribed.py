@@ -24,16 +24,16 @@ from dpip.ipfs.cid import RAW
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
 from dpip.ipfs.gateway.client import in_thread
 from dpip.ipfs.unixfs import dag, files
-from dpip.simple import html_codec, json_codec, root
-from dpip.simple.client.index_client import Fetched, FileStream, Range
+from dpip.simple.client import Fetched, FileStream, Range
+from dpip.simple.codecs import HtmlListReader, decode_html_page, decode_json_page
 from dpip.simple.model import is_valid_name
+from dpip.simple.page import Validators
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.response import Validators
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
@@ -135,10 +135,8 @@ class PublishedIndex:
     async def listed_files(self, name: str) -> list[File]:
         """Return the files on both pages of a project: nodes read JSON, pip reads HTML."""
         folder = f"{SCHEME}{self.root()}/{name}"
-        as_json = json_codec.decode_project(await self.read(f"{folder}/{JSON_PAGE}", MAX_PAGE))
-        as_html = html_codec.decode_project(
-            await self.read(f"{folder}/{PAGE}", MAX_PAGE), name=name
-        )
+        as_json = decode_json_page(await self.read(f"{folder}/{JSON_PAGE}", MAX_PAGE))
+        as_html = decode_html_page(await self.read(f"{folder}/{PAGE}", MAX_PAGE), name=name)
         return [*as_json.files, *as_html.files]
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
@@ -180,7 +178,7 @@ class PublishedIndex:
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the names on the root page."""
-        reader = root.HtmlListReader()
+        reader = HtmlListReader()
         url = f"{SCHEME}{self.root()}/{PAGE}"
         async with self.open_file(url) as listing:
             async for chunk in listing.chunks:
@@ -256,7 +254,7 @@ class PublishedIndex:
         # Absolute links use the CID of the project's directory, so that they stay valid if
         # a newer head arrives between the requests for the page and the file.
         folder = self._resolve(f"{SCHEME}{project_root}")
-        page = json_codec.decode_project(raw)
+        page = decode_json_page(raw)
         absolute = tuple(
             structs.replace(file, url=f"{SCHEME}{folder}/{quote(file.filename)}")
             for file in page.files

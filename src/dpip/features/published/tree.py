@@ -25,7 +25,7 @@ from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.hamt import key
 from dpip.ipfs.unixfs.importer import FileHasher, Leaf, layout
 from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
-from dpip.simple import html_codec, json_codec
+from dpip.simple.codecs import encode_html_entry, encode_html_page, encode_json_page
 from dpip.simple.model import ProjectEntry
 
 if TYPE_CHECKING:
@@ -82,8 +82,8 @@ def write_project(store: Blockstore, project: Project, stored: Mapping[str, Publ
     """Write a project's directory and return the link to it."""
     page = published_page(project, stored)
     directory = Directory(store, PROFILE)
-    _add(directory, store, PAGE, html_codec.encode_project(page))
-    _add(directory, store, JSON_PAGE, json_codec.encode_project(page))
+    _add(directory, store, PAGE, encode_html_page(page))
+    _add(directory, store, JSON_PAGE, encode_json_page(page))
     for file in page.files:
         archive = stored[file.filename]
         directory.set(file.filename, archive.cid, archive.tsize)
@@ -109,7 +109,7 @@ def put_file(store: Blockstore, data: bytes) -> Link:
 
 def encode_names(names: Iterable[str]) -> bytes:
     """Return the lines of the root page for these names."""
-    return b"".join(html_codec.encode_entry(ProjectEntry(name)) for name in names)
+    return b"".join(encode_html_entry(ProjectEntry(name)) for name in names)
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,8 +19,7 @@ from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedLogin
 from dpip.base.http.pip_config import connection_settings
 from dpip.features.team import protocol
-from dpip.simple.client.index_client import IndexClient
-from dpip.simple.client.transport import ask, body
+from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.repository import NodeRefused, UpstreamUnavailable
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.features.guard.watch import Holding  # noqa: TC001 - msgspec reads the type
-from dpip.simple.response import PageResponse  # noqa: TC001 - msgspec reads the type
+from dpip.simple.page import PageResponse  # noqa: TC001 - msgspec reads the type
 from koinode.signing import key_id, verifies
 
 if TYPE_CHECKING:

@@ -30,11 +30,10 @@ from dpip.features.team.stored_rules import Teams
 from dpip.node.http.limits import Limits, raise_file_limit
 from dpip.simple.model import MEDIA_PREFIX, is_valid_name
 from dpip.simple.names import normalize
-from dpip.simple.page import Freshness, PageRequest, Purpose
+from dpip.simple.page import Freshness, PageRequest, PageResponse, Purpose
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
-from dpip.simple.server.upload import token_from_header
+from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

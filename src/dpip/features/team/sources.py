@@ -17,7 +17,7 @@ from dpip.base.errors import DpipError
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.files.sources import BlobReader, OriginSource
 from dpip.features.team.protocol import AskPage, PageAnswer
-from dpip.simple.client.index_client import Fetched, decoded
+from dpip.simple.client import Fetched, decoded
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import FileFetcher
     from dpip.features.team.client import TeamClient
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.response import PageResponse, Validators
+    from dpip.simple.page import PageResponse, Validators
 
 log = logging.getLogger(__name__)
 

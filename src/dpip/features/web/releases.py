@@ -13,11 +13,10 @@ from packaging.version import Version
 from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import read_pkg_info, read_wheel_metadata
 from dpip.simple.archive_metadata import parse_metadata
-from dpip.simple.json_codec import decode_project
+from dpip.simple.codecs import decode_json_page, file_key
 from dpip.simple.model import version_in
 from dpip.simple.names import normalize
 from dpip.simple.provenance import Provenance
-from dpip.simple.render import file_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -118,7 +117,7 @@ class ReleaseReader:
         record, page = self._catalog.page_record(name), self._catalog.page(name)
         if record is None or page is None:
             return None
-        project = decode_project(page.json)
+        project = decode_json_page(page.json)
         keys = {k for k in map(file_key, project.files) if self._may_describe(record.source, k)}
         stored = self._catalog.stored_keys(keys)
         releases: dict[str, list[File]] = {}

@@ -27,7 +27,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import PUBLIC_URL, base_path, header
 from dpip.base.http.addresses import is_inside, parse_address, parse_networks
 from dpip.ipfs.gateway.subdomains import Subdomain
-from dpip.simple.server.upload import token_from_header
+from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -26,7 +26,7 @@ from dpip.ipfs.gateway.request import requested_path
 from dpip.node.access.access_control import CROSS_SITE, Readers
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
-from dpip.simple.server.file_responses import RequestedFile
+from dpip.simple.server import RequestedFile
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageRequest, PageSource
     from dpip.simple.repository import ArrivingFile, FileSource, WholeFile
-    from dpip.simple.server.file_responses import FileHandler, ServeFile
+    from dpip.simple.server import FileHandler, ServeFile
     from dpip.store.stores import Stores
 
 

@@ -14,7 +14,7 @@ from dpip.base.http.node_proof import PROOF, proof
 from dpip.base.system.sockets import is_other_user
 from dpip.client.ipc.owner import SESSION_TIME
 from dpip.client.ipc.process import this_process
-from dpip.simple.server.upload import token_from_header
+from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
     from starlette.requests import Request

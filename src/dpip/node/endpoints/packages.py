@@ -9,10 +9,7 @@ from typing import TYPE_CHECKING
 from dpip.cache.files.hits import counting_hits
 from dpip.node.endpoints.stored_files import StoredFiles
 from dpip.node.relay.host_paths import HostPaths
-from dpip.simple.server.file_server import FileServer
-from dpip.simple.server.integrity import ProvenanceResponses
-from dpip.simple.server.page_responses import PageResponses
-from dpip.simple.server.upload_server import UploadServer
+from dpip.simple.server import FileServer, PageResponses, ProvenanceResponses, UploadServer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,7 +25,7 @@ if TYPE_CHECKING:
     from dpip.node.pages import Pages
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.settings import Settings
-    from dpip.simple.server.file_responses import FileHandler, ServeFile
+    from dpip.simple.server import FileHandler, ServeFile
     from dpip.store.stores import Stores
 
 

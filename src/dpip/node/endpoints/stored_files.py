@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archives import Archives
     from dpip.simple.repository import FileSource
-    from dpip.simple.server.file_responses import FileHandler, RequestedFile
+    from dpip.simple.server import FileHandler, RequestedFile
 
 
 class StoredFiles:

@@ -18,9 +18,9 @@ from dpip.base.http.credentials import FixedLogin
 from dpip.base.http.urls import origin
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.clients import IndexFailure
-from dpip.simple.client.index_client import TEMPORARY_STATUSES, IndexClient
+from dpip.simple.client import TEMPORARY_STATUSES, IndexClient
 from dpip.simple.repository import NoResponse, NotStored
-from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server import METADATA_SUFFIX
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.settings import Settings
-    from dpip.simple.client.index_client import FileStream, PageExchange, Range
-    from dpip.simple.response import PageResponse, Validators
+    from dpip.simple.client import FileStream, PageExchange, Range
+    from dpip.simple.page import PageResponse, Validators
 
 LOOKUPS = 8
 """Pages that the node requests at a time for the files of a lock file. uv requests fifty files at

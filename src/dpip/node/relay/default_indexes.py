@@ -15,7 +15,7 @@ from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server import METADATA_SUFFIX
 
 if TYPE_CHECKING:
     from dpip.base.http.pip_config import PublicIndex

@@ -30,8 +30,7 @@ from dpip.simple.repository import (
     NotStored,
     UpstreamUnavailable,
 )
-from dpip.simple.server.file_responses import METADATA_SUFFIX, RequestedFile
-from dpip.simple.server.file_server import FileServer
+from dpip.simple.server import METADATA_SUFFIX, FileServer, RequestedFile
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, to_records
 from dpip.store.catalog.page_values import offered
 

@@ -28,7 +28,7 @@ from dpip.base.handlers.requests import base_path, header
 from dpip.base.http.urls import location_of, may_hold_token, without_credentials
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS, RELAY, RelayContext
 from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex
-from dpip.simple.render import served_urls
+from dpip.simple.codecs import served_urls
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable

@@ -25,14 +25,14 @@ from dpip.node.relay.default_indexes import JSON_API
 from dpip.node.relay.errors import NotFollowed, NotForPackages
 from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest
 from dpip.node.relay.responses import with_notes
+from dpip.simple.codecs import render
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import with_files
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.render import render
 from dpip.simple.repository import FileNotFound, ProjectNotFound
-from dpip.simple.server.file_responses import METADATA_SUFFIX
-from dpip.simple.server.legacy_json import JsonResponses
-from dpip.simple.server.page_responses import (
+from dpip.simple.server import (
+    METADATA_SUFFIX,
+    JsonResponses,
     PageResponses,
     freshness_of,
     page_request,
@@ -50,9 +50,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.host_links import Links
     from dpip.simple.model import Project
     from dpip.simple.page import Page, PageSource
-    from dpip.simple.server.file_responses import ServeFile
-    from dpip.simple.server.legacy_json import ReadMetadata
-    from dpip.simple.server.page_responses import RenderedPages
+    from dpip.simple.server import ReadMetadata, RenderedPages, ServeFile
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 

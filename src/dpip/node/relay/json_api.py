@@ -16,11 +16,9 @@ from dpip.cache.pages.clients import IndexFailure
 from dpip.features.guard.service import WITHHELD
 from dpip.node.relay.errors import NotForPackages, OtherSource
 from dpip.node.relay.responses import naming_routed, relayed
-from dpip.simple.client.index_client import TEMPORARY_STATUSES
+from dpip.simple.client import TEMPORARY_STATUSES
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.simple.server.legacy_json import NoVulnerabilityData
-from dpip.simple.server.lock_writers import locks_all_files
-from dpip.simple.server.page_responses import naming_outage
+from dpip.simple.server import NoVulnerabilityData, locks_all_files, naming_outage
 
 if TYPE_CHECKING:
     from starlette.responses import Response
@@ -31,7 +29,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.simple.response import PageResponse
+    from dpip.simple.page import PageResponse
 
 
 class RelayedJson:

@@ -19,12 +19,12 @@ from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.responses import encoded, relayed, relayed_page, unchanged_response
-from dpip.simple.client.index_client import received
+from dpip.simple.client import received
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.simple.server.page_responses import page_request
+from dpip.simple.server import page_request
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
 
 if TYPE_CHECKING:
@@ -40,9 +40,8 @@ if TYPE_CHECKING:
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.settings import Settings
-    from dpip.simple.client.index_client import Fetched, PageExchange
-    from dpip.simple.page import Page, PageContent
-    from dpip.simple.response import PageResponse, Validators
+    from dpip.simple.client import Fetched, PageExchange
+    from dpip.simple.page import Page, PageContent, PageResponse, Validators
 
 
 @dataclass(frozen=True, slots=True)

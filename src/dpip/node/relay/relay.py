@@ -39,7 +39,7 @@ from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_res
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server.page_responses import PageResponses, naming_outage, page_request
+from dpip.simple.server import PageResponses, naming_outage, page_request
 from dpip.store.catalog.file_records import UNVERIFIED
 
 if TYPE_CHECKING:

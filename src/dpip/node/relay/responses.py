@@ -15,12 +15,10 @@ from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import ErrorResponse
 from dpip.client.ipc.relay_protocol import OLDER_PAGE, ROUTED, WITHHELD_RELEASES
 from dpip.node.relay.errors import NotOnThisIndex, OtherSource
-from dpip.simple import html_codec, json_codec
+from dpip.simple.codecs import encode_html_page, encode_json_page
+from dpip.simple.page import PageResponse
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.response import PageResponse
-from dpip.simple.server.legacy_json import NoVulnerabilityData
-from dpip.simple.server.negotiation import PageFormat
-from dpip.simple.server.page_responses import STALE
+from dpip.simple.server import STALE, NoVulnerabilityData, PageFormat
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
@@ -48,9 +46,9 @@ def encoded(request: ToolRequest, page: Page) -> PageResponse:
         files = (_as_sent(file, originals.get(file.url, file), page) for file in project.files)
         project = replace(project, files=tuple(files))
     if request.accepts_json and (sent is None or sent.is_json):
-        form, body = PageFormat.JSON, json_codec.encode_project(project)
+        form, body = PageFormat.JSON, encode_json_page(project)
     else:
-        form, body = PageFormat.TEXT_HTML, html_codec.encode_project(project)
+        form, body = PageFormat.TEXT_HTML, encode_html_page(project)
     headers = {"content-type": form.value, "etag": _own_etag(body)}
     return PageResponse(request.url, 200, headers, body)
 

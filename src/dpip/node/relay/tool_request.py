@@ -12,16 +12,15 @@ from dpip.base.handlers.requests import header
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.urls import origin
 from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
-from dpip.simple.client.index_client import ACCEPT
+from dpip.simple.client import ACCEPT
 from dpip.simple.page import Freshness
-from dpip.simple.server.file_responses import METADATA_SUFFIX
-from dpip.simple.server.page_responses import freshness_of
+from dpip.simple.server import METADATA_SUFFIX, freshness_of
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.client.ipc.relay_protocol import RelayContext
-    from dpip.simple.response import PageResponse
+    from dpip.simple.page import PageResponse
 
 _LINK_WITH_LOGIN = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")
 

@@ -16,9 +16,8 @@ import msgspec
 from dpip.base.http.errors import BadAnswer
 from dpip.resolver.names import file_version
 from dpip.resolver.search.facts import OTHER_HASHES, CandidateFile, ProjectPage
-from dpip.simple.json_codec import decode_files
+from dpip.simple.codecs import decode_files, join_url
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.urls import join_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -91,7 +90,7 @@ def read_rows(body: bytes, url: str, *, is_json: bool) -> tuple[list[FileRow], s
     try:
         if is_json:
             return [_row(file) for file in decode_files(body)], url
-        from dpip.simple.html_codec import HtmlPage  # noqa: PLC0415 - rarely needed
+        from dpip.simple.codecs import HtmlPage  # noqa: PLC0415 - rarely needed
 
         page = HtmlPage(body.decode("utf-8", "replace"))
     except UpstreamInvalid as error:

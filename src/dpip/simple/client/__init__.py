@@ -1,1 +1,43 @@
-"""Client for package indexes: pages, files, changelog."""
+"""Client for package indexes. Importing it loads aiohttp.
+
+`IndexClient` fetches project pages, the project list and files, and has the index's `Changelog`.
+`ask` and `body` send any other request to an index, and raise the same errors.
+"""
+
+from dpip.simple.client.changelog import Changelog, ChangelogEvent
+from dpip.simple.client.index_client import (
+    ACCEPT,
+    QUICK,
+    TEMPORARY_STATUSES,
+    Fetched,
+    FileStream,
+    IndexClient,
+    PageExchange,
+    PageVersion,
+    Range,
+    decoded,
+    is_retryable,
+    metadata_url,
+    received,
+)
+from dpip.simple.client.transport import ask, body
+
+__all__ = [
+    "ACCEPT",
+    "QUICK",
+    "TEMPORARY_STATUSES",
+    "Changelog",
+    "ChangelogEvent",
+    "Fetched",
+    "FileStream",
+    "IndexClient",
+    "PageExchange",
+    "PageVersion",
+    "Range",
+    "ask",
+    "body",
+    "decoded",
+    "is_retryable",
+    "metadata_url",
+    "received",
+]

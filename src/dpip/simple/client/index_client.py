@@ -33,7 +33,9 @@ from dpip.base.http.urls import (
 )
 from dpip.simple.client.changelog import Changelog, changelog_url
 from dpip.simple.client.transport import ask, body
+from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader, ListReader
 from dpip.simple.model import MEDIA_PREFIX
+from dpip.simple.page import HEADERS, PageResponse, Validators
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -41,8 +43,6 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.response import HEADERS, PageResponse, Validators
-from dpip.simple.root import HtmlListReader, JsonListReader, ListReader
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

@@ -1,1 +1,57 @@
-"""Server for the package index protocol."""
+"""Handlers that answer package tools as an index does. Importing them loads Starlette.
+
+    /simple/      PageResponses          /legacy/      UploadServer
+    /files/       FileServer             /integrity/   ProvenanceResponses
+    /pypi/        JsonResponses
+
+They know neither routes nor access control, nor where packages are kept: pages come from a
+`PageSource` (`simple/page.py`), and files from a `FileSource` (`simple/repository.py`).
+"""
+
+from dpip.simple.server.file_responses import (
+    METADATA_SUFFIX,
+    FileHandler,
+    RequestedFile,
+    ServeFile,
+    file_chunks,
+)
+from dpip.simple.server.file_server import FileServer
+from dpip.simple.server.integrity import ProvenanceResponses
+from dpip.simple.server.legacy_json import JsonResponses, NoVulnerabilityData, ReadMetadata
+from dpip.simple.server.lock_writers import locks_all_files
+from dpip.simple.server.negotiation import PageFormat
+from dpip.simple.server.page_responses import (
+    STALE,
+    PageResponses,
+    RenderedPages,
+    freshness_of,
+    naming_outage,
+    page_request,
+    redirect_to_normalized,
+    redirect_to_root,
+)
+from dpip.simple.server.upload_server import UploadServer
+
+__all__ = [
+    "METADATA_SUFFIX",
+    "STALE",
+    "FileHandler",
+    "FileServer",
+    "JsonResponses",
+    "NoVulnerabilityData",
+    "PageFormat",
+    "PageResponses",
+    "ProvenanceResponses",
+    "ReadMetadata",
+    "RenderedPages",
+    "RequestedFile",
+    "ServeFile",
+    "UploadServer",
+    "file_chunks",
+    "freshness_of",
+    "locks_all_files",
+    "naming_outage",
+    "page_request",
+    "redirect_to_normalized",
+    "redirect_to_root",
+]

@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, BinaryIO
 
+from starlette.requests import Request
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
@@ -26,8 +28,8 @@ from dpip.base.handlers.conditions import (
 )
 from dpip.base.handlers.requests import BadRequest, header, resources
 from dpip.base.handlers.responses import StreamedResponse, closing, holding_back_last
+from dpip.simple.codecs.rendering import is_file_key
 from dpip.simple.model import is_valid_filename
-from dpip.simple.render import is_file_key
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -41,16 +43,14 @@ from dpip.simple.repository import (
 from dpip.simple.server.page_responses import ONLY_STORED
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-
-    from starlette.requests import Request
+    from collections.abc import AsyncGenerator, AsyncIterator
 
     from dpip.simple.repository import ArrivingFile, FileSource
 
-    ServeFile = Callable[[Request, str, str], Awaitable[Response]]
-    """Answers a request with the file that has a key and a name, if the caller may have it."""
-    FileHandler = Callable[[Request, "RequestedFile"], Awaitable[Response]]
-    """One of the steps behind a `ServeFile`."""
+ServeFile = Callable[[Request, str, str], Awaitable[Response]]
+"""Answers a request with the file that has a key and a name, if the caller may have it."""
+FileHandler = Callable[[Request, "RequestedFile"], Awaitable[Response]]
+"""One of the steps behind a `ServeFile`."""
 
 METADATA_SUFFIX = ".metadata"
 BINARY = {"content-type": "application/octet-stream"}

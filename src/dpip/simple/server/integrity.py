@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from starlette.responses import Response
 
-from dpip.simple.render import is_file_key
+from dpip.simple.codecs.rendering import is_file_key
 from dpip.simple.repository import FileNotFound
 
 if TYPE_CHECKING:

@@ -12,6 +12,7 @@ look as if there were none.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
@@ -23,22 +24,23 @@ from starlette.responses import Response
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import PUBLIC_URL, header
 from dpip.simple.archive_metadata import parse_metadata
+from dpip.simple.codecs.rendering import file_key, served_urls
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
 from dpip.simple.page import PageRequest, Purpose
-from dpip.simple.render import file_key, served_urls
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
 from dpip.simple.server.lock_writers import locks_all_files
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Sequence
+    from collections.abc import Iterable, Sequence
 
     from starlette.requests import Request
 
     from dpip.simple.model import File, Project
     from dpip.simple.page import Page, PageSource
 
-    ReadMetadata = Callable[[str, str], Awaitable[bytes]]
+ReadMetadata = Callable[[str, str], Awaitable[bytes]]
+"""Returns the metadata file of the archive that has a key and a name."""
 
 UNKNOWN_TIME = "1970-01-01T00:00:00Z"
 """Used if the upload time is unknown, because clients require one."""

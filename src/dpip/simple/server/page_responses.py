@@ -20,11 +20,11 @@ from starlette.responses import Response
 from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import BadRequest, client_address, header
 from dpip.base.handlers.responses import StreamedResponse, begun
-from dpip.simple import root
+from dpip.simple.codecs import project_list
+from dpip.simple.codecs.rendering import add_gzip, add_html, render
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import Freshness, PageRequest, Purpose
-from dpip.simple.render import add_gzip, add_html, render
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat, accepts_gzip, choose_format
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
+    from dpip.simple.codecs.rendering import RenderedPage
     from dpip.simple.page import Page, PageSource
-    from dpip.simple.render import RenderedPage
 
 ONLY_STORED = "only-if-cached"
 _REFRESH = frozenset({"max-age=0", "no-cache"})
@@ -111,7 +111,7 @@ class PageResponses:
         """Answer `/simple/`: stream the list of all projects in constant memory."""
         form, gzipped, _ = _request_options(request)
         headers = {"content-type": form.value, "cache-control": self._fresh, **_VARY, **_NO_SNIFF}
-        encode = root.encode_json if form.is_json else root.encode_html
+        encode = project_list.encode_json if form.is_json else project_list.encode_html
         pieces = await begun(request, encode(self._pages.projects()))
         if gzipped:
             headers["content-encoding"] = "gzip"

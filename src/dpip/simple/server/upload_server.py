@@ -1,4 +1,4 @@
-"""`POST /legacy/`: HTTP for the upload API. `upload.py` has the form and its checks."""
+"""`POST /legacy/`: HTTP for the upload API. `simple/upload.py` has the form and its checks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from starlette.responses import PlainTextResponse
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import POST, header, require_method
-from dpip.simple.server.upload import (
+from dpip.simple.upload import (
     UploadForbidden,
     UploadInvalid,
     check,
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.simple.server.upload import TokenStore, UploadReceiver
+    from dpip.simple.upload import TokenStore, UploadReceiver
 
 
 class UploadServer:

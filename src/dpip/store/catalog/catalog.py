@@ -21,8 +21,8 @@ import sqlite3
 import zlib
 from typing import TYPE_CHECKING, Any
 
+from dpip.simple.codecs import render
 from dpip.simple.model import Project
-from dpip.simple.render import render
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog import page_rows, schema
 from dpip.store.catalog.file_records import (
@@ -62,9 +62,8 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
-    from dpip.simple.page import PageContent
-    from dpip.simple.render import RenderedPage
-    from dpip.simple.response import PageResponse
+    from dpip.simple.codecs import RenderedPage
+    from dpip.simple.page import PageContent, PageResponse
     from dpip.store.catalog.writer import Write
 
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from dpip.simple.codecs import file_key
 from dpip.simple.filenames import are_safe_filenames, is_safe_filename
-from dpip.simple.render import file_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

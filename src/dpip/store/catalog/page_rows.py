@@ -6,8 +6,8 @@ import json
 import secrets
 from typing import TYPE_CHECKING
 
+from dpip.simple.codecs import file_keys
 from dpip.simple.model import Project
-from dpip.simple.render import file_keys
 from dpip.store.catalog import arrivals, tombstones
 from dpip.store.catalog.file_records import (
     OWN_INDEX,

@@ -15,10 +15,10 @@ import msgspec
 import zstandard
 from cachetools import LRUCache
 
+from dpip.simple.codecs import file_keys
 from dpip.simple.model import Project
-from dpip.simple.render import file_keys
+from dpip.simple.page import PageResponse
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.response import PageResponse
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from dpip.simple.response import Validators
+from dpip.simple.page import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 
 

@@ -19,7 +19,7 @@ from dpip.features.peers.transfer.rules import ancestors, ranked_before
 from dpip.features.peers.transfer.verification import DocumentVerifier, page_verifier
 from dpip.settings import Settings, cluster_address, coerce
 from dpip.simple.client.index_client import PageVersion
-from dpip.simple.response import Validators
+from dpip.simple.page import Validators
 
 
 def test_nodes_agree_on_one_tree_for_each_file() -> None:

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.read_metadata import MetadataFilter
     from dpip.features.mirror.rules.scope import MirrorScope
-    from dpip.simple.client.index_client import Fetched
-    from dpip.simple.response import Validators
+    from dpip.simple.client import Fetched
+    from dpip.simple.page import Validators
     from dpip.store.catalog.catalog import Catalog
 
 _MARK = "rules-"

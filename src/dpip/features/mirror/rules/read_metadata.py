@@ -15,8 +15,8 @@ from dpip.cache.files.archive_metadata import NotAnSdist, NotAWheel
 from dpip.features.mirror.rules.filters import NO_RELEASES
 from dpip.features.mirror.rules.metadata_rules import field_values
 from dpip.simple.archive_metadata import MAX_METADATA
-from dpip.simple.client.index_client import metadata_url
-from dpip.simple.render import file_key
+from dpip.simple.client import metadata_url
+from dpip.simple.codecs import file_key
 from dpip.simple.repository import FileNotFound
 from dpip.store.catalog.file_records import to_records
 

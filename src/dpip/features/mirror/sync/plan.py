@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.queue import SyncQueue
-    from dpip.simple.client.changelog import ChangelogEvent
+    from dpip.simple.client import ChangelogEvent
     from dpip.store.catalog.catalog import Catalog
 
 RULES, SERIAL = "rules", "serial"
@@ -38,7 +38,7 @@ LIST_INTERVAL = 86_400.0
 
 
 class ChangelogSource(Protocol):
-    """A changelog, such as `simple.client.changelog.Changelog`. All methods raise DpipError."""
+    """A changelog, such as `simple.client.Changelog`. All methods raise DpipError."""
 
     @property
     def origin(self) -> str:

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror.rules.read_metadata import known_exclusions
-from dpip.simple.client.index_client import Fetched
-from dpip.simple.response import Validators
+from dpip.simple.client import Fetched
+from dpip.simple.page import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import Reason

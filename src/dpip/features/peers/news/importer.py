@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 from dpip.features.peers.news import records
 from dpip.features.peers.news.publisher import page_cid
 from dpip.features.peers.news.records import is_newer, page_of
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client import Fetched
 from dpip.simple.model import keep_yanked
+from dpip.simple.page import Validators
 from dpip.simple.repository import UpstreamUnavailable
-from dpip.simple.response import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.senders import PEER_SENDER
 

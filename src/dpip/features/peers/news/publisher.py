@@ -24,7 +24,7 @@ from dpip.features.peers.news import records
 from dpip.features.peers.news.records import is_newer, news_of, removal_news
 from dpip.features.peers.news.rids import PypiProject
 from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.simple.json_codec import decode_project
+from dpip.simple.codecs import decode_json_page
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.senders import PEER_SENDER
 
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.features.peers.news.database import PeerDatabase
+    from dpip.simple.codecs import RenderedPage
     from dpip.simple.model import Project
-    from dpip.simple.render import RenderedPage
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
     from koinode import Cache, KnowledgeObject
@@ -148,7 +148,7 @@ class NewsPublisher:
         return bool(is_repeated) or is_newer(*newest, record)
 
     def _page_news(self, record: PageRecord, page: RenderedPage) -> list[KnowledgeObject]:
-        project = with_origins(decode_project(page.json), self._catalog)
+        project = with_origins(decode_json_page(page.json), self._catalog)
         if any(self._is_secret(file.url, record.origin) for file in project.files):
             # Peers download from these URLs and write them into lock files, so no others will do.
             return []

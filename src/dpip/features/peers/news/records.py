@@ -14,7 +14,7 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.features.peers.news.rids import PypiFile, PypiProject
-from dpip.simple.json_codec import decode_file, encode_file
+from dpip.simple.codecs import decode_file, encode_file
 from dpip.simple.model import File, Namespace, Project
 from koinode import RID, Bundle, EventType, KnowledgeObject
 from koinode.cache import Tombstones

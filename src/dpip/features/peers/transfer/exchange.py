@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from dpip.features.peers.transfer.deltas import Recipes
     from dpip.features.peers.transfer.verification import DocumentVerifier
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.simple.client.index_client import PageVersion
+    from dpip.simple.client import PageVersion
     from dpip.store.catalog.file_records import FileRecord
 
     IsShared = Callable[[], Awaitable[bool]]

@@ -32,7 +32,7 @@ from dpip.features.peers.client import HELLO, ROOT, Hello
 from dpip.features.peers.peer import PeerLocation
 from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind, Stage, proof
 from dpip.features.peers.table import MAX_PEERS
-from dpip.simple.server.file_responses import file_chunks
+from dpip.simple.server import file_chunks
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.simple.client.index_client import PageVersion
+    from dpip.simple.client import PageVersion
 
 SIGNATURE_SIZE = 32
 

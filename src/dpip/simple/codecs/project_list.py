@@ -17,7 +17,7 @@ from urllib.parse import unquote, urlsplit
 
 import msgspec
 
-from dpip.simple import html_codec, json_codec
+from dpip.simple.codecs import html_codec, json_codec
 from dpip.simple.model import API_VERSION, ProjectEntry, is_valid_name
 from dpip.simple.repository import UpstreamInvalid
 
@@ -161,7 +161,7 @@ async def encode_json(entries: AsyncIterable[ProjectEntry]) -> AsyncGenerator[by
     pending = bytearray(b'{"meta":{"api-version":"%b"},"projects":[' % API_VERSION.encode())
     separator = b""
     async for entry in entries:
-        pending += separator + json_codec.encode_entry(entry)
+        pending += separator + json_codec.encode_json_entry(entry)
         separator = b","
         if len(pending) >= PIECE:
             yield bytes(pending)
@@ -177,7 +177,7 @@ async def encode_html(entries: AsyncIterable[ProjectEntry]) -> AsyncGenerator[by
         % API_VERSION.encode()
     )
     async for entry in entries:
-        pending += html_codec.encode_entry(entry)
+        pending += html_codec.encode_html_entry(entry)
         if len(pending) >= PIECE:
             yield bytes(pending)
             pending.clear()

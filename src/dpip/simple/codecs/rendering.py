@@ -15,7 +15,7 @@ from string import ascii_letters, digits
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from dpip.simple import html_codec, json_codec
+from dpip.simple.codecs import html_codec, json_codec
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -89,7 +89,9 @@ def render(project: Project, urls: Sequence[str] | None = None) -> RenderedPage:
     """
     if project.status == "quarantined":
         project, urls = replace(project, files=()), ()
-    json = json_codec.encode_project(project, served_urls(project.files) if urls is None else urls)
+    json = json_codec.encode_json_page(
+        project, served_urls(project.files) if urls is None else urls
+    )
     # Most processors have instructions for SHA-256.
     etag = f'"{hashlib.sha256(json).hexdigest()[:24]}"'
     return RenderedPage(json, etag, project.last_serial)
@@ -108,5 +110,5 @@ def add_gzip(page: RenderedPage) -> None:
 def add_html(page: RenderedPage) -> None:
     """Make the HTML of a page, unless that is done."""
     if not page.html_gzip:
-        page.html = html_codec.encode_project(json_codec.decode_project(page.json))
+        page.html = html_codec.encode_html_page(json_codec.decode_json_page(page.json))
         page.html_gzip = compress(page.html)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.simple.codecs.urls import are_absolute_urls, join_url
 from dpip.simple.model import (
     File,
     Namespace,
@@ -21,7 +22,6 @@ from dpip.simple.model import (
     versions_of,
 )
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.urls import are_absolute_urls, join_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -98,7 +98,7 @@ _decoder = msgspec.json.Decoder(_Project)
 _encoder = msgspec.json.Encoder()
 
 
-def decode_project(raw: bytes, *, base_url: str = "") -> Project:
+def decode_json_page(raw: bytes, *, base_url: str = "") -> Project:
     """Decode a project page. Relative URLs are resolved against `base_url`.
 
     Raises UpstreamInvalid if it is not a project page of API version 1.
@@ -205,7 +205,7 @@ def absolute(base_url: str, url: str) -> str:
         ) from None
 
 
-def encode_project(project: Project, served_at: Sequence[str] | None = None) -> bytes:
+def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -> bytes:
     """Encode a project page. The API version depends on whether all sizes are known (PEP 700).
 
     `served_at` are the URLs of the files on a node. There, all readable wheels have a metadata file
@@ -261,7 +261,7 @@ def _sent(file: File) -> _SentFile:
     )
 
 
-def encode_entry(entry: ProjectEntry) -> bytes:
+def encode_json_entry(entry: ProjectEntry) -> bytes:
     """Encode an entry of the project list."""
     row: dict[str, object] = {"name": entry.name}
     if entry.last_serial is not None:

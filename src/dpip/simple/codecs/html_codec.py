@@ -14,7 +14,7 @@ from urllib.parse import unquote
 
 from msgspec.structs import replace
 
-from dpip.simple.json_codec import absolute, check_version
+from dpip.simple.codecs.json_codec import absolute, check_version
 from dpip.simple.model import (
     SDIST_SUFFIXES,
     File,
@@ -104,7 +104,9 @@ def _unescape(text: str) -> str:
         return text
 
 
-def decode_project(raw: bytes, *, name: str, base_url: str = "", charset: str = "utf-8") -> Project:
+def decode_html_page(
+    raw: bytes, *, name: str, base_url: str = "", charset: str = "utf-8"
+) -> Project:
     """Decode a project page. `name` is the requested project.
 
     Raises UpstreamInvalid if the page is not text, or has an unsupported API version.
@@ -162,7 +164,7 @@ def _metadata(attributes: Mapping[str, str]) -> dict[str, str] | None:
     return None
 
 
-def encode_project(project: Project) -> bytes:
+def encode_html_page(project: Project) -> bytes:
     """Encode a project page as HTML 5, with one line for each file."""
     name = escape(project.name)
     meta = [("pypi:repository-version", project.api_version)]
@@ -210,7 +212,7 @@ def _fragment(hashes: Mapping[str, str]) -> str:
     return ""
 
 
-def encode_entry(entry: ProjectEntry) -> bytes:
+def encode_html_entry(entry: ProjectEntry) -> bytes:
     """Encode an entry of the project list."""
     return f'    <a href="{normalize(entry.name)}/">{escape(entry.name)}</a><br>\n'.encode()
 

@@ -1,8 +1,10 @@
 """Upload API (`twine upload`, `uv publish`): authentication, validation and storage.
 
-`check` validates the form and the uploaded file, which `upload_server.py` then passes to an
+`check` validates the form and the uploaded file, which `server/upload_server.py` then passes to an
 `UploadReceiver`. Uploading the same file again succeeds, so that an interrupted release can be
 repeated. Other content under the same name is rejected.
+
+This is apart from `server/`, because commands add files with it and must not load Starlette.
 """
 
 from __future__ import annotations
