@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Literal, get_args
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.pip_config import is_upstream
 from dpip.base.http.urls import without_credentials
+from dpip.cache.upstream_index import is_upstream
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.process import read_record

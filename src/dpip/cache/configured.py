@@ -25,10 +25,11 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedLogin
-from dpip.base.http.pip_config import configuration, public_index, upstream_of
+from dpip.base.http.pip_config import configuration, public_index
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
+from dpip.cache.upstream_index import upstream_of
 from dpip.simple.client import Fetched, IndexClient
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import (

@@ -14,9 +14,9 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.http.connection_settings import ConnectionSettings
-from dpip.base.http.pip_config import is_upstream
 from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.base.invitation import Invitation
+from dpip.cache.upstream_index import is_upstream
 from dpip.client import control
 from dpip.client.certificates import HostCertificates
 from dpip.client.environment import by_origin, in_new_folder, with_file_hosts

@@ -19,21 +19,19 @@ import sys
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.cache_directory import default_directory, replace, state
 from dpip.base.config_lines import is_changed, restore
 from dpip.base.errors import DpipError
-from dpip.base.http.connection_settings import ConnectionSettings, Identity, from_environment
-from dpip.base.http.urls import index_root, origin, split_credentials
+from dpip.base.http.connection_settings import ConnectionSettings, from_environment
+from dpip.base.http.urls import index_root, origin
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program, pip_configuration
 from dpip.base.system.programs import find_program
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    from dpip.settings import Settings
 
 
 _PUBLIC = (
@@ -160,13 +158,6 @@ class PipIndexes:
     find_links: tuple[str, ...] = ()
 
 
-def upstream_of(settings: Settings) -> PipIndexes:
-    """Return the configured index, else where the user's pip would look without dpip."""
-    if settings.index_url:
-        return PipIndexes(settings.index_url, connection_settings())
-    return pip_indexes(settings.url)
-
-
 def pip_indexes(own_url: str, environ: Mapping[str, str] | None = None) -> PipIndexes:
     """Return `pip_index`, else the public index, with pip's other settings."""
     environ = os.environ if environ is None else environ
@@ -199,46 +190,6 @@ def is_on_node(url: str, node_url: str) -> bool:
     if own_host in {"0.0.0.0", "::"}:
         local |= {own_host, socket.gethostname().lower()}
     return port == own_port and (host == own_host or {host, own_host} <= local)
-
-
-def is_of_one_command(own_url: str) -> bool:
-    """Return whether a variable or the active environment overrides the user's own index."""
-    return pip_index(own_url, os.environ) != pip_index(own_url, user_environment(os.environ))
-
-
-def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> bool:
-    """Return whether a node's upstream is the index of a command that names none.
-
-    That is `upstream_of`, or an index that the user has put in its place. `node` is the answer of
-    the node at `node_url` to the admin question "upstream".
-    """
-    if settings.index_url or is_on_node(pip_index("", os.environ) or "", node_url):
-        return True
-    if node["index_url"] and not is_of_one_command(settings.url):
-        # The node was started with --index-url.
-        return True
-    try:
-        ours, theirs = upstream_of(settings).index_url, node["url"]
-    except PipMissing:
-        return True  # without pip, there is no other index to prefer
-    # With another login, an index may show other packages.
-    has_same_login = split_credentials(ours)[1] == split_credentials(theirs)[1]
-    return index_root(ours) == index_root(theirs) and has_same_login
-
-
-def lacks_connection(node: Mapping[str, Any], url: str) -> bool:
-    """Return whether this command reaches an index by settings of its own, which a node lacks.
-
-    `node` is its answer to the admin question "upstream".
-    """
-
-    def way(found: ConnectionSettings) -> tuple[object, ...]:
-        return Identity.of(None, found, url), *found.certificates, found.https_proxy
-
-    ours, inherited = connection_settings(), connection_settings(user_environment(os.environ))
-    if ours == inherited:
-        return False
-    return way(ours) not in {way(inherited), way(ConnectionSettings(*node["connection"]))}
 
 
 def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import upstream_of
 from dpip.base.http.urls import index_root
 from dpip.base.units import counted, format_size
+from dpip.cache.upstream_index import upstream_of
 from dpip.cli.arguments import add_home, add_json, seconds, size
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.pip_config import upstream_of
+from dpip.cache.upstream_index import upstream_of
 from dpip.home import Home
 from dpip.resolver.fetch.cache import ResolveCache
 from dpip.resolver.formats import requirements_txt

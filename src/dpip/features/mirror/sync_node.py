@@ -6,8 +6,8 @@ import contextlib
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import is_of_one_command, is_upstream, lacks_connection
 from dpip.base.http.urls import without_credentials
+from dpip.cache.upstream_index import is_of_one_command, is_upstream, lacks_connection
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.process import read_record

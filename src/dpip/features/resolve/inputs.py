@@ -19,10 +19,10 @@ from dpip.base.http.pip_config import (
     environment_python,
     extra_index_urls,
     find_links,
-    upstream_of,
 )
 from dpip.base.http.transport import Transport, get
 from dpip.base.http.urls import index_root, without_credentials
+from dpip.cache.upstream_index import upstream_of
 from dpip.client.ipc.owner import Owner, readable_url
 from dpip.client.ipc.process import read_record
 from dpip.client.target_environment import target_python

@@ -18,10 +18,10 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.addresses import parse_address
-from dpip.base.http.pip_config import upstream_of
 from dpip.base.http.urls import index_root
 from dpip.base.invitation import Invitation
 from dpip.base.units import format_days
+from dpip.cache.upstream_index import upstream_of
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result

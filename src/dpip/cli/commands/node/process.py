@@ -13,9 +13,9 @@ from typing import Any
 from dpip import settings
 from dpip.base import output
 from dpip.base.errors import AlreadyRunning, NotRunning
-from dpip.base.http.pip_config import is_of_one_command, is_upstream
 from dpip.base.http.urls import without_credentials
 from dpip.base.units import counted, format_size
+from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary

@@ -1,0 +1,70 @@
+"""Which index is a node's upstream, and whether a command means the same one."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.http.connection_settings import ConnectionSettings, Identity
+from dpip.base.http.pip_config import (
+    PipIndexes,
+    PipMissing,
+    connection_settings,
+    is_on_node,
+    pip_index,
+    pip_indexes,
+    user_environment,
+)
+from dpip.base.http.urls import index_root, split_credentials
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from dpip.settings import Settings
+
+
+def upstream_of(settings: Settings) -> PipIndexes:
+    """Return the configured index, else where the user's pip would look without dpip."""
+    if settings.index_url:
+        return PipIndexes(settings.index_url, connection_settings())
+    return pip_indexes(settings.url)
+
+
+def is_of_one_command(own_url: str) -> bool:
+    """Return whether a variable or the active environment overrides the user's own index."""
+    return pip_index(own_url, os.environ) != pip_index(own_url, user_environment(os.environ))
+
+
+def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> bool:
+    """Return whether a node's upstream is the index of a command that names none.
+
+    That is `upstream_of`, or an index that the user has put in its place. `node` is the answer of
+    the node at `node_url` to the admin question "upstream".
+    """
+    if settings.index_url or is_on_node(pip_index("", os.environ) or "", node_url):
+        return True
+    if node["index_url"] and not is_of_one_command(settings.url):
+        # The node was started with --index-url.
+        return True
+    try:
+        ours, theirs = upstream_of(settings).index_url, node["url"]
+    except PipMissing:
+        return True  # without pip, there is no other index to prefer
+    # With another login, an index may show other packages.
+    has_same_login = split_credentials(ours)[1] == split_credentials(theirs)[1]
+    return index_root(ours) == index_root(theirs) and has_same_login
+
+
+def lacks_connection(node: Mapping[str, Any], url: str) -> bool:
+    """Return whether this command reaches an index by settings of its own, which a node lacks.
+
+    `node` is its answer to the admin question "upstream".
+    """
+
+    def way(found: ConnectionSettings) -> tuple[object, ...]:
+        return Identity.of(None, found, url), *found.certificates, found.https_proxy
+
+    ours, inherited = connection_settings(), connection_settings(user_environment(os.environ))
+    if ours == inherited:
+        return False
+    return way(ours) not in {way(inherited), way(ConnectionSettings(*node["connection"]))}
