@@ -196,11 +196,11 @@ class ReadsParts(Protocol):
 
 
 @runtime_checkable
-class Vouching(Protocol):
-    """A FileSource that knows whether a wheel's metadata is reliable."""
+class VerifiesMetadata(Protocol):
+    """A FileSource that may return the metadata of a wheel before it has verified it."""
 
-    def vouches(self, sha256: str) -> bool:
-        """Return whether the metadata was read from the wheel itself."""
+    def is_metadata_verified(self, sha256: str) -> bool:
+        """Return whether the metadata is from the wheel itself, or has the hash on its page."""
         ...
 
 

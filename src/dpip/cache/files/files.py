@@ -359,7 +359,7 @@ class Files:
             task.add_done_callback(lambda _: self._metadata.pop(key))
         return await asyncio.shield(task)
 
-    def vouches(self, key: str) -> bool:
+    def is_metadata_verified(self, key: str) -> bool:
         """Return whether the metadata returned for a wheel is verified."""
         return key in self._verified
 

@@ -37,7 +37,7 @@ from dpip.simple.repository import (
     ReadsParts,
     UpstreamInvalid,
     UpstreamUnavailable,
-    Vouching,
+    VerifiesMetadata,
     WholeFile,
 )
 from dpip.simple.server.page_responses import ONLY_STORED
@@ -167,7 +167,7 @@ class FileResponses:
     async def _metadata(self, request: Request, key: str, filename: str) -> Response:
         body = await self._files.metadata(key, filename)
         etag, caching = f'"{key}.metadata"', _cache_control(key)
-        if isinstance(self._files, Vouching) and not self._files.vouches(key):
+        if isinstance(self._files, VerifiesMetadata) and not self._files.is_metadata_verified(key):
             # The wheel itself may have other metadata, which is not known yet.
             etag, caching = f'"{hashlib.sha256(body).hexdigest()}.metadata"', UNSURE
         headers = {"etag": etag} | caching
