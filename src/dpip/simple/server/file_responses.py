@@ -1,10 +1,19 @@
 """Responses with distribution files and their metadata, including range requests.
 
-Files that are being downloaded are passed on with a delay of one chunk: the last chunk is sent only
-after the hash was verified, so a wrong file is never a complete response.
+The rule is that no client ends up with a complete file that is wrong. A file is in one of three
+states, and each keeps the rule in its own way:
 
-Tools read the metadata of a wheel with HEAD and a few ranges, also of releases that they then
-reject. These requests start no download: the host is asked for the same bytes.
+1. Stored (`WholeFile`). Its hash was verified, so any range of it may be sent.
+2. Being downloaded (`ArrivingFile`). It is passed on with a delay of one chunk: the last chunk is
+   sent only after the hash was verified, so a wrong file is never a complete response.
+3. Only at its host (`UnstoredFile`). On an index without metadata files, uv and poetry read the
+   metadata of a wheel with HEAD and a few ranges, also of releases that they then reject. These
+   requests start no download: the host is asked for the same bytes. Nothing verifies those, so
+   they never go to a client that is completing a file.
+
+A client whose transfer was broken off keeps the beginning, and may ask for the rest weeks later. If
+that beginning may be wrong, the file has a new *edition*, and with it a new ETag. Only a client
+that names this ETag gets a range (decision 23).
 """
 
 from __future__ import annotations
@@ -45,7 +54,7 @@ from dpip.simple.server.page_responses import ONLY_STORED
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator
 
-    from dpip.simple.repository import ArrivingFile, FileSource
+    from dpip.simple.repository import ArrivingFile, FileSource, UnstoredFile
 
 ServeFile = Callable[[Request, str, str], Awaitable[Response]]
 """Answers a request with the file that has a key and a name, if the caller may have it."""
@@ -57,7 +66,8 @@ BINARY = {"content-type": "application/octet-stream"}
 METADATA = {"content-type": "text/plain; charset=utf-8"}
 RANGES = {"accept-ranges": "bytes"}
 FOREVER = {"cache-control": "public, max-age=365000000, immutable"}
-UNSURE = {"cache-control": "no-cache"}
+REVALIDATE = {"cache-control": "no-cache"}
+"""For what is not verified: a client may store it, but must ask before it uses it again."""
 BRIEFLY = {"cache-control": "max-age=600"}
 READ_SIZE = 2**18
 """Bytes of a file that each client being served holds in memory."""
@@ -86,7 +96,10 @@ class RequestedFile:
     only_stored: bool
     """Whether no other server may be asked for it."""
     needs_hash: bool = False
-    """Whether the client must get none of its bytes without a download of the whole file."""
+    """Whether the client must get none of its bytes without a download of the whole file.
+
+    The guard sets this if only the hash can show that the file is blocked, and the page has none.
+    """
 
     @classmethod
     def of(cls, request: Request, key: str, filename: str) -> RequestedFile:
@@ -121,12 +134,15 @@ class FileResponses:
         if wanted.is_metadata:
             return await self._metadata(request, key, wanted.archive_name)
         whole = self._files.whole(key, filename)
-        is_remote = whole is not None and whole.archive.path is None
-        if is_remote and not wanted.only_stored:
-            # The store may be down; `open` then looks for another source.
+        is_in_object_store = whole is not None and whole.archive.path is None
+        if is_in_object_store and not wanted.only_stored:
+            # The object store may be down; `open` then looks for another source. A request for
+            # stored files only must not lead to one.
             whole = None
-        if whole is None and (response := await self._without_download(request, wanted)):
-            return response
+        if whole is None:
+            response = await self._without_download(request, wanted)
+            if response is not None:
+                return response
         found = whole or await self._files.open(key, filename)
         if isinstance(found, WholeFile):
             return await _whole_file(request, found, key)
@@ -134,42 +150,32 @@ class FileResponses:
 
     async def _without_download(self, request: Request, wanted: RequestedFile) -> Response | None:
         """Answer HEAD, or a request for a small range, from the host; None if that cannot be."""
-        is_head, ranges = request.method == "HEAD", header(request, b"range")
-        # Whoever resumes a download takes the result for the verified file. Not all send If-Range.
-        is_resumed = header(request, b"if-range") or (ranges or "").endswith("-")
-        is_for_part = ranges and not (is_resumed or wanted.needs_hash)
-        if not (is_head or is_for_part) or not isinstance(self._files, ReadsParts):
+        if not isinstance(self._files, ReadsParts):
+            return None
+        is_head = request.method == "HEAD"
+        may_get_unverified_part = _is_for_part(request) and not wanted.needs_hash
+        if not (is_head or may_get_unverified_part):
             return None
         try:
+            # From HEAD a tool learns whether it may use ranges, which only the host can say.
             file = await self._files.unstored(wanted.key, wanted.filename, must_ask=is_head)
             if file is None:
                 return None
-            span = parse_range(ranges, file.size) if file.read else None
-            if is_head:
-                body = b""
-            elif file.read and span and span.length < min(file.size, MAX_PART):
-                body = await file.read(span.start, span.length)
-            else:
-                return None
-        except Unsatisfiable:
-            assert file is not None, "its size was compared"
-            return _unsatisfiable(UNSURE, file.size)
+            return await _unstored_file(request, file)
         except AccessDenied:
+            # This is an UpstreamUnavailable too, but a download would be refused just the same.
             raise
         except (FileNotFound, UpstreamInvalid, UpstreamUnavailable):
             # The host may lack ranges, or be down. A download also asks peers and the team.
             return None
-        # Without a validator, no cache joins these unverified bytes with those of the real file.
-        # Not `no-store`: uv would not keep the metadata, which `uv lock --offline` needs.
-        status, content = _describe(span, file.size)
-        return Response(body, status, (UNSURE | RANGES if file.read else UNSURE) | content)
 
     async def _metadata(self, request: Request, key: str, filename: str) -> Response:
         body = await self._files.metadata(key, filename)
         etag, caching = f'"{key}.metadata"', _cache_control(key)
         if isinstance(self._files, VerifiesMetadata) and not self._files.is_metadata_verified(key):
-            # The wheel itself may have other metadata, which is not known yet.
-            etag, caching = f'"{hashlib.sha256(body).hexdigest()}.metadata"', UNSURE
+            # The wheel itself may have other metadata, which is not known yet. The ETag is that of
+            # these very bytes, so that a client gets the corrected ones when it asks again.
+            etag, caching = f'"{hashlib.sha256(body).hexdigest()}.metadata"', REVALIDATE
         headers = {"etag": etag} | caching
         if is_not_modified(header(request, b"if-none-match"), etag):
             return Response(None, 304, headers)
@@ -179,6 +185,45 @@ class FileResponses:
 def _cache_control(key: str) -> dict[str, str]:
     # The content behind a URL can change, that behind a hash cannot.
     return BRIEFLY if key.startswith("url-") else FOREVER
+
+
+def _is_for_part(request: Request) -> bool:
+    """Return whether a client wants to look at a range, as opposed to completing a download.
+
+    Whoever resumes a download takes the result for the verified file. pip sends If-Range then.
+    `curl -C -` does not, but its range is open, as in `bytes=5000-`, whereas tools that read
+    metadata name the end of theirs.
+    """
+    ranges = header(request, b"range")
+    if not ranges:
+        return False
+    is_resuming = bool(header(request, b"if-range")) or ranges.endswith("-")
+    return not is_resuming
+
+
+async def _unstored_file(request: Request, file: UnstoredFile) -> Response | None:
+    """Answer with what the host says about a file; None if the file has to be downloaded."""
+    # Without a validator, no cache joins these unverified bytes with those of the real file.
+    # Not `no-store`: uv would not keep the metadata, which `uv lock --offline` needs.
+    headers = REVALIDATE
+    span = None
+    if file.read is not None:
+        # Ranges are offered only if the host has them. Otherwise the tool downloads the wheel, as
+        # it would without dpip.
+        headers = REVALIDATE | RANGES
+        try:
+            span = parse_range(header(request, b"range"), file.size)
+        except Unsatisfiable:
+            return _unsatisfiable(REVALIDATE, file.size)
+    status, content = _describe(span, file.size)
+    if request.method == "HEAD":
+        return Response(b"", status, headers | content)
+    if file.read is None or span is None:
+        return None
+    if span.length >= min(file.size, MAX_PART):
+        # A range that covers the whole file is a download by another name, and must be verified.
+        return None
+    return Response(await file.read(span.start, span.length), status, headers | content)
 
 
 async def _whole_file(request: Request, found: WholeFile, key: str) -> Response:
@@ -199,7 +244,8 @@ async def _whole_file(request: Request, found: WholeFile, key: str) -> Response:
 
 
 async def _arriving_file(request: Request, found: ArrivingFile, key: str) -> Response:
-    # A file that is passed on without being stored has a connection to its host already.
+    # A file that is passed on without being stored has a connection to its host already. It must
+    # be closed even if the body is never read, as after HEAD or 304.
     await resources(request).enter_async_context(closing(found.chunks))
 
     def read(span: Span) -> AsyncIterator[bytes]:
@@ -207,13 +253,16 @@ async def _arriving_file(request: Request, found: ArrivingFile, key: str) -> Res
 
     if found.size is not None and found.resumable:
         return _resumable(request, found, found.size, key, read)
-    # Ranges are not supported. Without a size, the body is sent in chunks.
+    # No ranges: either the host has not said the size, or the file is passed on without being
+    # stored, as on a full disk, and a second request would be a second, unverified transfer.
+    # Without a size, the body is sent in chunks.
     headers = _cache_control(key) | BINARY
     if found.size is not None:
         # pip resumes only if it knows the length. It then sends this ETag, which no other
         # response has, so it gets the complete file.
         headers |= {"content-length": str(found.size), "etag": f'"{found.sha256}.passed-on"'}
-    return StreamedResponse(read(Span(0, 2**63)), 200, headers)
+    everything = Span(0, 2**63)
+    return StreamedResponse(read(everything), 200, headers)
 
 
 def _resumable(
@@ -224,12 +273,16 @@ def _resumable(
     read: Callable[[Span], AsyncIterator[bytes]],
 ) -> Response:
     """Answer a request that may have conditions and a range. `read` yields the bytes of a range."""
-    etag = f'"{found.sha256}.{found.edition}"' if found.edition else f'"{found.sha256}"'
+    etag = f'"{found.sha256}"'
+    if found.edition:
+        # pip sends the ETag of its partial file as If-Range. That of an earlier edition no longer
+        # matches, so it gets the complete file.
+        etag = f'"{found.sha256}.{found.edition}"'
     headers = {"etag": etag} | _cache_control(key) | RANGES
     if is_not_modified(header(request, b"if-none-match"), etag):
         return Response(None, 304, headers)
     try:
-        span = _span(request, etag, size, checked=found.edition > 0)
+        span = _span(request, etag, size, needs_etag=found.edition > 0)
     except Unsatisfiable:
         return _unsatisfiable(headers, size)
     status, content = _describe(span, size)
@@ -250,18 +303,20 @@ def _describe(span: Span | None, size: int) -> tuple[int, dict[str, str]]:
     return 206, BINARY | {"content-length": str(span.length), "content-range": content_range}
 
 
-def _span(request: Request, etag: str, size: int, *, checked: bool) -> Span | None:
+def _span(request: Request, etag: str, size: int, *, needs_etag: bool) -> Span | None:
     """Return the range to send, or None for the complete file.
 
-    If `checked`, the client must send the ETag. Otherwise `curl -C -` and `wget -c` would append a
-    correct end to a wrong beginning.
+    With `needs_etag`, clients may have a wrong beginning of the file, and must show that theirs is
+    of this edition. Raises Unsatisfiable and CannotResume.
     """
-    wanted, condition = header(request, b"range"), header(request, b"if-range")
-    if wanted is None or not is_range_valid(condition, etag):
+    wanted, if_range = header(request, b"range"), header(request, b"if-range")
+    if wanted is None or not is_range_valid(if_range, etag):
         return None
-    if checked and condition is None:
+    if needs_etag and if_range is None:
+        # `curl -C -` and `wget -c` send no ETag, and would append a correct end to a wrong
+        # beginning. The complete file keeps curl from that.
         if (header(request, b"user-agent") or "").startswith("Wget"):
-            # Wget would use a part of the complete file.
+            # Wget would skip as many bytes of it as it has, and append the rest.
             raise CannotResume("the partial file may be wrong, because an earlier download failed")
         return None
     return parse_range(wanted, size)
@@ -271,6 +326,7 @@ async def _cut(chunks: AsyncIterator[bytes], span: Span) -> AsyncGenerator[bytes
     """Yield the data inside the range. All chunks are read, so that the hash is checked."""
     position = 0
     async for chunk in chunks:
+        # The range, counted from the beginning of this chunk.
         start, end = max(span.start - position, 0), span.end - position
         position += len(chunk)
         if end > 0 and start < len(chunk):
