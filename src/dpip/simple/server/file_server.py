@@ -1,10 +1,24 @@
-"""Serves a file, and turns to the page of its project if the file cannot be had as it is listed."""
+"""Serves a file, and turns to the page of its project if the file cannot be had as it is listed.
+
+The node knows a file only from a stored page: that is where it has the URL from. Mostly the client
+has just read that page, and `file_responses.py` does all the work. Three failures can be mended:
+
+1. No stored page lists the file. The client has its link from a lock file, or from a page that the
+   node has lost in a power failure. The page is fetched, and the client asks again.
+2. The host refuses the link. Signed links expire, so the page is fetched for a new one.
+3. The host is down, and a tool that writes a lock file wants the metadata of a wheel. It gets that
+   of another wheel of the release.
+
+The status of an error matters: installers take a 404 for final, and try again after a 5xx. So a
+file is "not found" only if the page cannot be expected to list it.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import enum
 from dataclasses import replace
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from starlette.responses import Response
@@ -40,11 +54,20 @@ _AGAIN = "again"
 """The query of a request for a file whose page has just been fetched."""
 
 
+class _Listing(enum.Enum):
+    """Whether the current page of a project has a file."""
+
+    LISTED = "it has, and the page is stored now"
+    NOT_LISTED = "it has not, or there is no page to wait for"
+    UNKNOWN = "the index cannot be asked at the moment"
+
+
 class FileServer:
     """Serves the files of an index, without access control.
 
     `stored_metadata` returns the metadata of a file by its key, if that needs no download.
     With `renews_links`, a download that is refused is tried again with the link on a new page.
+    The relay turns that off: a tool behind the proxy has named the link itself.
     """
 
     def __init__(
@@ -72,40 +95,58 @@ class FileServer:
         try:
             return await self._files.answer(request, file)
         except FileNotListed:
-            if (listed := await self._listed(key, filename)) == "no":
+            listing = await self._refresh_page(key, filename)
+            if listing is _Listing.NOT_LISTED:
                 raise
-            if listed == "maybe" or request["query_string"] == _AGAIN.encode():
+            # A second redirect could become a loop.
+            was_redirected = request["query_string"] == _AGAIN.encode()
+            if listing is _Listing.UNKNOWN or was_redirected:
+                # A 500, so that the installer tries again.
                 raise FileUnreadable("the project page had to be fetched again") from None
-            # A lock file leads to a file without its page. The client has to ask again, because
-            # access control must check the file with the new page.
+            # The file is not sent at once. The client has to ask again, because access control
+            # must check the file with the new page.
             headers = {"location": f"./{quote(filename)}?{_AGAIN}", "cache-control": "no-store"}
             return Response(None, 307, headers)
-        except AccessDenied as error:
-            # Signed links expire.
-            if not self._renews_links or await self._listed(key, filename) == "no":
+        except AccessDenied as refusal:
+            # The link on the stored page may have a signature that has expired.
+            if not self._renews_links:
+                raise
+            if await self._refresh_page(key, filename) is _Listing.NOT_LISTED:
                 raise
             try:
                 return await self._files.answer(request, file)
             except FileNotListed:
-                raise error from None
+                # The refusal is what went wrong; a 404 would hide it.
+                raise refusal from None
         except UpstreamUnavailable:
-            found = await self._other_metadata(filename) if locks_all_files(request) else None
+            # During an outage, installers are offered only the files that can be served. Tools
+            # that lock are offered all files of a release, and may ask for the metadata of any.
+            if not locks_all_files(request):
+                raise
+            found = await self._other_metadata(filename)
             if found is None:
                 raise
-            other = replace(file, key=found[0], filename=found[1])
+            other_key, other_name = found
+            other = replace(file, key=other_key, filename=other_name)
             return naming_outage(await self._files.answer(request, other))
 
     async def _other_metadata(self, filename: str) -> tuple[str, str] | None:
         """Return the key and name of a stored metadata file that can replace a missing one."""
-        wheel = filename.removesuffix(METADATA_SUFFIX)
-        if wheel == filename or not (release := release_of(wheel)):
+        if not filename.endswith(METADATA_SUFFIX):
+            # No archive can stand in for another.
             return None
-        # Tools read the metadata of any wheel of a release.
+        wheel = filename.removesuffix(METADATA_SUFFIX)
+        release = release_of(wheel)
+        if release is None:
+            return None
+        # Tools take the metadata of one wheel for that of the release. First choice is a wheel on
+        # the page of stored files, which does not exist if the project has none.
         with contextlib.suppress(ProjectNotFound):
             stored = PageRequest(release[0], Freshness.STORED, Purpose.INSTALL)
             for key, other in await self._wheels_of_release(stored, wheel):
                 return key, other + METADATA_SUFFIX
-        # Of releases for other platforms, `dpip prefetch` stores only metadata.
+        # Of releases for other platforms, `dpip prefetch` stores only metadata. These are on the
+        # complete page. If that cannot be had, the caller reports the outage.
         with contextlib.suppress(DpipError):
             for key, other in await self._wheels_of_release(PageRequest(release[0]), wheel):
                 if self._stored_metadata(key) is not None:
@@ -118,22 +159,28 @@ class FileServer:
         wheels = (file for file in project.files if file.is_wheel)
         return [(file_key(f), f.filename) for f in wheels if version_in(f.filename) == version]
 
-    async def _listed(self, key: str, filename: str) -> Literal["yes", "no", "maybe"]:
-        """Fetch the project page of a file, and return whether it lists the file.
-
-        After a power failure, clients may know pages that are lost here. If upstream is not
-        reachable, the page may list any file.
-        """
+    async def _refresh_page(self, key: str, filename: str) -> _Listing:
+        """Fetch the project page of a file, and return whether it lists the file."""
         release = release_of(filename.removesuffix(METADATA_SUFFIX))
         if release is None:
-            return "no"
+            # Only the name of a wheel or an sdist says which page to fetch.
+            return _Listing.NOT_LISTED
         try:
             page = await self._source.get(PageRequest(release[0], Freshness.CONFIRMED))
             project = await page.decode()
         except UpstreamUnavailable:
-            return "no" if self._offline else "maybe"
+            return self._listing_without_index()
         except DpipError:
-            return "no"
+            # For example, the index has no such project.
+            return _Listing.NOT_LISTED
         if key in file_keys(project.files):
-            return "yes"
-        return "maybe" if page.is_stale and not self._offline else "no"
+            return _Listing.LISTED
+        if page.is_stale:
+            # This is an old copy, and the file may be newer.
+            return self._listing_without_index()
+        return _Listing.NOT_LISTED
+
+    def _listing_without_index(self) -> _Listing:
+        # An outage may end before the installer's next attempt. A node that is offline will not
+        # ask the index then either.
+        return _Listing.NOT_LISTED if self._offline else _Listing.UNKNOWN
