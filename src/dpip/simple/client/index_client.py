@@ -1,7 +1,23 @@
 """Client for an index: project pages, the project list, and files with ranges.
 
-Requests JSON and accepts HTML (PEP 691). Responses include validators for conditional requests and
-for resuming downloads.
+It requests JSON and accepts HTML (PEP 691). It stores nothing: the caller keeps the *validators* of
+what it has, an ETag or a date, and passes them back as `known`.
+
+**Pages.** `page_response` returns whatever the index answers, which the relay passes on to a tool.
+`fetch` adds what the node needs for its own index: errors for statuses, retries, and decoding.
+The answer to a request with `known` is "not modified" in three cases:
+
+1. The index says so, with 304.
+2. The index has no validators at all, and sends the same bytes again. Such a page gets an ETag that
+   is made up here, from its hash.
+3. The caller's copy is from a cluster of peers, and the index's headers still name that version.
+
+**Pages from peers.** A page can have megabytes, its headers never. So with peers the index is asked
+with HEAD which version is current, and a peer for the body of that version. Whatever goes wrong
+with the peer, the index is asked for the body after all.
+
+**Files** are read exactly as they are sent, because their hash is that of these bytes. A download
+can be resumed, and small ranges can be read without one.
 """
 
 from __future__ import annotations
@@ -66,11 +82,12 @@ MAX_RETRY_AFTER = 60.0
 TEMPORARY_STATUSES = frozenset(
     {408, 425, 429, 500, 502, 503, 504, 520, 521, 522, 523, 524, 527, 530}
 )
-"""Status codes of temporary errors."""
+"""Status codes of temporary errors. Those from 520 on are Cloudflare's, for a failing origin."""
 
 _GZIP = {"Accept-Encoding": "gzip"}
 """Keeps a page compressed, for peers: PyPI's ETag is a hash of the compressed bytes."""
 _OWN_ETAG = 'W/"dpip-'
+"""The start of an ETag that was made up here, for a page without validators."""
 _CONTENT_RANGE = re.compile(r"bytes (\d+)-(\d+)/(\d+|\*)")
 
 
@@ -138,13 +155,17 @@ class PageExchange(Protocol):
         ...
 
     def sender(self, version: PageVersion) -> str:
-        """Return on whose word a page from peers is believed; empty if its ETag proves it."""
+        """Return who is trusted for a page from peers; empty if its ETag proves it."""
         ...
 
     def page(
         self, project: str, version: PageVersion, *, is_update: bool
     ) -> contextlib.AbstractAsyncContextManager[bytes | None]:
-        """Yield a verified page, or None: then peers wait for `offer_page`."""
+        """Yield a verified page, or None: then peers wait for `offer_page`.
+
+        With `is_update` peers get less time, so that a slow one cannot make the node fall back on
+        its older page, and so hide a release.
+        """
         ...
 
     async def offer_page(self, project: str, version: PageVersion, *encodings: bytes) -> None:
@@ -176,7 +197,10 @@ class IndexClient:
         self._max_page_size = max_page_size
         self._transport = transport or AsyncTransport(index_url, connection, timeout=timeout)
         self.changed: list[str] = []
-        """Projects whose headers have announced a new page that has not arrived yet."""
+        """Projects whose headers have announced a new page that has not arrived yet.
+
+        The cache waits longer for these, because it knows that its stored page is out of date.
+        """
 
     async def prepare(self) -> None:
         """Load what the first request needs, to make it faster."""
@@ -208,40 +232,47 @@ class IndexClient:
     ) -> Fetched:
         """Return a project page, unless it still matches the validators in `known`.
 
-        `name` must be normalized. `insist` retries after temporary errors. Raises ProjectNotFound,
+        `name` must be normalized. `insist` retries after temporary errors; a caller turns it off
+        if the index is down and it has a page to fall back on. Raises ProjectNotFound,
         UpstreamUnavailable, UpstreamInvalid.
         """
-
         url, root = f"{self._root}{name}/", index_root(self._root) or ""
 
         async def attempt() -> Fetched:
-            response = await (
-                self._own_page(url, name, known)
-                if self._own_pages_only
-                else self.page_response(url, name, known, peers)
-            )
+            if self._own_pages_only:
+                response = await self._own_page(url, name, known)
+            else:
+                response = await self.page_response(url, name, known, peers)
+            # A 304 that nobody has asked for is an error, like any other unexpected status.
             if response.status == 304 and known is not None:
                 return received(response, known, root)
+            # PyTorch's index answers 403 for a name that it lacks. That is no problem of the login.
             is_denied = response.status == 403 and url.startswith(DENIES_UNKNOWN_NAMES)
             if response.status in {404, 410} or is_denied:
                 raise ProjectNotFound(f"the index has no project {name!r}", project=name)
             _check_status(response.status, response.headers, url)
+            # Decoding is part of the attempt, so that a truncated page is requested again.
             return await decoded(response, name, root)
 
-        return await (self._retry(attempt) if insist else attempt())
+        if insist:
+            return await self._retry(attempt)
+        return await attempt()
 
     async def _own_page(self, url: str, name: str, known: Validators | None) -> PageResponse:
         """Follow redirects on the index's host only, so that no other host learns the name."""
         for _ in range(MAX_REDIRECTS + 1):
             response = await self.page_response(url, name, known, follow=False)
-            if response.status not in REDIRECTS or not (target := response.headers.get("location")):
+            target = response.headers.get("location")
+            if response.status not in REDIRECTS or not target:
                 return response
             try:
                 before, url = url, redirected(url, target)
             except BadAnswer as error:
                 raise UpstreamInvalid(error.message) from None
             is_downgrade = before.startswith("https:") and not url.startswith("https:")
-            if is_downgrade or origin(url)[1] != origin(self._root)[1]:
+            # Scheme and port may change, as in a redirect from http to https.
+            is_other_host = origin(url)[1] != origin(self._root)[1]
+            if is_downgrade or is_other_host:
                 raise ProjectNotFound(
                     f"the index has no project {name!r}: it redirects to another server",
                     hint="if the index has moved, use its new URL",
@@ -263,34 +294,54 @@ class IndexClient:
         It is 304 if the page still matches `known`. With `peers`, the index may be asked only for
         the headers, and a peer for the body. Raises UpstreamUnavailable and UpstreamInvalid.
         """
-        # An index's 304 says that its own page has not changed. It cannot vouch for a copy that
-        # somebody else has sent with the same ETag.
-        copy, known = (known, None) if known and known.sender else (None, known)
+        copy = None
+        if known is not None and known.sender:
+            # The caller's page is a copy from the team's node or from peers. An index's 304 says
+            # that its own page has not changed, and nothing about what somebody else has sent with
+            # the same ETag. So the request has no condition.
+            copy, known = known, None
         if peers is None or not peers.has_pages:
             return await self._get_page(url, name, known, peers, follow=follow)
+
+        # The same encoding as for the body, because the ETag may depend on it.
         headers = _page_headers(known) | _GZIP
         async with ask(self._transport, url, headers, head=True, follow=follow) as answer:
             head = self._response(answer, b"")
         if head.status == 304 and known is not None:
             return head
         if head.status != 200:
+            # Peers have only pages. An error or a redirect is requested again, for its body.
             return await self._get_page(url, name, known, peers, follow=follow)
         head = structs.replace(head, sender=peers.sender(_version(head)))
         if copy == _page_validators(head):
             # The cluster has signed the copy for this very version, and would only send it again.
             return structs.replace(head, status=304)
+
         self.changed.append(name)
         try:
-            is_update = bool(known or copy)
+            is_update = known is not None or copy is not None
             async with peers.page(name, _version(head), is_update=is_update) as sent:
-                with contextlib.suppress(UpstreamInvalid):
-                    page = structs.replace(head, body=await self._decompress(sent or b"", url))
-                    # An ETag may be the hash of a date, say, which decodes as empty HTML.
-                    if (await asyncio.to_thread(page.decode, name)).files:
-                        return page
+                page = await self._with_body_from_peer(head, sent, url, name)
+                if page is not None:
+                    return page
+                # Still inside the block, so that other peers wait for this download and do not
+                # start their own.
                 return await self._get_page(url, name, known, peers, follow=follow)
         finally:
             self.changed.remove(name)
+
+    async def _with_body_from_peer(
+        self, head: PageResponse, sent: bytes | None, url: str, name: str
+    ) -> PageResponse | None:
+        """Return the index's headers with a peer's body; None if that is not a usable page."""
+        try:
+            page = structs.replace(head, body=await self._decompress(sent or b"", url))
+            project = await asyncio.to_thread(page.decode, name)
+        except UpstreamInvalid:
+            return None
+        # The body matches the ETag, but not every ETag is the hash of a page. It may be that of a
+        # date, say, which a peer could send, and which decodes as HTML without any file.
+        return page if project.files else None
 
     async def _get_page(
         self,
@@ -301,20 +352,28 @@ class IndexClient:
         *,
         follow: bool,
     ) -> PageResponse:
-        headers = _page_headers(known) | (_GZIP if peers is not None else {})
+        """Ask the index itself for a page, and offer it to `peers`."""
+        headers = _page_headers(known)
+        if peers is not None:
+            # With this header the transport leaves the body as it was sent.
+            headers |= _GZIP
         async with ask(self._transport, url, headers, follow=follow) as answer:
             sent = await self._read(answer, url)
-        response = self._response(answer, await self._decompress(sent, url) if peers else sent)
+        page = sent if peers is None else await self._decompress(sent, url)
+        response = self._response(answer, page)
         if response.status != 200:
             return response
         if peers is not None:
+            # The ETag may be the hash of either form.
             await peers.offer_page(name, _version(response), sent, response.body)
-        is_same = known is not None and known == _page_validators(response)
-        if is_same and _validators(response.headers) == Validators():
+        # An index without validators never answers 304. The made-up ETag is a hash of the page, so
+        # it shows that there is nothing to decode or to store.
+        if not _has_validators(response) and known == _page_validators(response):
             return structs.replace(response, status=304, body=b"")
         return response
 
     def _response(self, answer: aiohttp.ClientResponse, page: bytes) -> PageResponse:
+        # The URL after any redirects: relative links on the page start from there.
         url = str(answer.url.with_user(None))
         has_login = "Authorization" in answer.request_info.headers
         cookies = tuple(answer.headers.getall("Set-Cookie", ()))
@@ -349,12 +408,15 @@ class IndexClient:
         different files are never combined. Raises FileNotFound, UpstreamUnavailable and
         UpstreamInvalid. If the connection breaks, `chunks` raises UpstreamUnavailable.
         """
+        # Sizes, ranges and the hash are those of the file itself, so the server must not compress
+        # it. `raw` keeps a .tar.gz intact that is labelled "Content-Encoding: gzip" regardless.
         headers = {"Accept-Encoding": "identity"}
         if offset:
             headers["Range"] = f"bytes={offset}-"
             headers.update(_if_range(known))
         async with ask(self._transport, url, headers, raw=True) as response:
             start, size = _position(response, url)
+            # From 0 if the server has no ranges, or the file has changed: the caller starts over.
             if start not in {0, offset}:
                 raise UpstreamInvalid(
                     f"{without_credentials(url)} sent another range than requested"
@@ -387,7 +449,9 @@ class IndexClient:
         headers = {"Accept-Encoding": "identity", "Range": wanted}
         async with ask(self._transport, url, headers, raw=True) as response:
             start, size = _position(response, url)
-            if response.status != 206 and (size is None or size > length):
+            # A server without ranges sends the whole file, which will do if it is small enough.
+            is_small = size is not None and size <= length
+            if response.status != 206 and not is_small:
                 raise UpstreamInvalid(f"{without_credentials(url)} does not support range requests")
             data = await _gather(body(response, url), length, url)
             return Range(data, start, size)
@@ -395,7 +459,8 @@ class IndexClient:
     async def _retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Send a request, and up to two more times after temporary errors.
 
-        Timeouts are not repeated.
+        Somebody is waiting, so it gives up once a little more than one time-out has passed in all.
+        An index that stays silent is asked twice at most.
         """
         clock = asyncio.get_running_loop().time
         until = clock() + self._transport.timeout + PAUSES[-1]
@@ -412,6 +477,7 @@ class IndexClient:
         return await _gather(body(response, url), self._max_page_size, url)
 
     async def _decompress(self, page: bytes, url: str) -> bytes:
+        # By its first bytes, because a page from a peer has no header that says so.
         if not page.startswith(b"\x1f\x8b"):
             return page
         try:
@@ -441,7 +507,9 @@ async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
 
 def received(response: PageResponse, known: Validators | None, index_url: str) -> Fetched:
     """Return a response with the status 200 or 304, without decoding it."""
-    validators = known if response.status == 304 and known else _page_validators(response)
+    # A 304 need not repeat all validators, and has no body to make one up from.
+    is_unchanged = response.status == 304
+    validators = known if is_unchanged and known else _page_validators(response)
     return Fetched(
         None, validators, stale=response.is_stale, index_url=index_url, response=response
     )
@@ -454,6 +522,7 @@ def is_retryable(error: DpipError) -> bool:
 
 def metadata_url(url: str) -> str:
     """Return the URL of a distribution's metadata file (PEP 658)."""
+    # The suffix belongs to the path: before the signature of a signed link, and without the hash.
     location, mark, query = url.partition("#")[0].partition("?")
     return f"{location}.metadata{mark}{query}"
 
@@ -470,6 +539,7 @@ async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
 
 
 async def _pieces(file: gzip.GzipFile) -> AsyncIterator[bytes]:
+    """Decompress a little at a time: other requests go on, and a gzip bomb hits the limit."""
     while piece := file.read(MEBIBYTE):
         yield piece
         await asyncio.sleep(0)
@@ -491,10 +561,11 @@ def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
             hint="add credentials to the index URL or to .netrc",
             status=status,
         )
-    raise UpstreamUnavailable(
-        f"{shown} returned {status} {http.client.responses.get(status, '')}".rstrip(),
-        retry_after=_retry_after(headers) if status in TEMPORARY_STATUSES else None,
-    )
+    message = f"{shown} returned {status} {http.client.responses.get(status, '')}".rstrip()
+    if status in TEMPORARY_STATUSES:
+        # With `retry_after`, even 0, the request is repeated here, and then by the package tool.
+        raise UpstreamUnavailable(message, retry_after=_retry_after(headers))
+    raise UpstreamUnavailable(message)
 
 
 def _retry_after(headers: Mapping[str, str]) -> float:
@@ -516,6 +587,7 @@ def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | No
                 f"{without_credentials(url)} sent a range without a valid Content-Range"
             )
         start, _, size = match.groups()
+        # "bytes 0-99/*": the server does not know the size.
         return int(start), None if size == "*" else int(size)
     _check_status(response.status, _headers(response), url)
     return 0, response.content_length
@@ -528,9 +600,12 @@ def _page_headers(known: Validators | None) -> dict[str, str]:
 
 def _conditions(known: Validators | None) -> dict[str, str]:
     headers: dict[str, str] = {}
-    if known is not None and known.etag and not known.etag.startswith(_OWN_ETAG):
+    if known is None:
+        return headers
+    # The index has never heard of an ETag that was made up here.
+    if known.etag and not known.etag.startswith(_OWN_ETAG):
         headers["If-None-Match"] = known.etag
-    if known is not None and known.last_modified:
+    if known.last_modified:
         headers["If-Modified-Since"] = known.last_modified
     return headers
 
@@ -548,14 +623,19 @@ def _validators(headers: Mapping[str, str]) -> Validators:
     return Validators(headers.get("etag"), headers.get("last-modified"))
 
 
+def _has_validators(response: PageResponse) -> bool:
+    return _validators(response.headers) != Validators()
+
+
 def _version(response: PageResponse) -> PageVersion:
     return PageVersion(response.url, response.content_type, _validators(response.headers))
 
 
 def _page_validators(response: PageResponse) -> Validators:
     """Return the validators of a page. One without gets an ETag, so that it is not stored anew."""
-    if (validators := _validators(response.headers)) != Validators():
-        return replace(validators, sender=response.sender)
+    if _has_validators(response):
+        return replace(_validators(response.headers), sender=response.sender)
+    # Besides the body, two things change what a page says: its serial, and the base of its links.
     serial = response.headers.get("x-pypi-last-serial")
     digest = hashlib.sha256(ascii((response.url, serial)).encode() + response.body)
     return Validators(f'{_OWN_ETAG}{digest.hexdigest()[:32]}"', sender=response.sender)
