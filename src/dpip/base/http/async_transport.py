@@ -4,6 +4,14 @@ An index controls the URLs of its files and redirects. If a public index linked 
 `http://127.0.0.1:8500/secrets`, the node would serve that response. So an index at a public address
 may link only to public addresses. An index in a private network may link to any host. The check
 uses the IP address of the connection, because a host name can point anywhere.
+
+A request passes three steps, each of which may repeat the next:
+
+1. `request` follows redirects. aiohttp could do that, but each host needs its own login, proxy and
+   check of certificates, and must not get those of the host before it.
+2. `_send_authorized` adds the login, and after a 401 tries once more with that of the keyring.
+3. `_send` connects. `_open_socket` refuses a private address; only then is the index's own address
+   looked up, and if that is private too, the request is sent again without the check.
 """
 
 from __future__ import annotations
@@ -47,10 +55,14 @@ FILE_REQUESTS = 50
 _WITH_IPV4 = (ipaddress.IPv6Network("::ffff:0:0/96"), ipaddress.IPv6Network("64:ff9b::/96"))
 """IPv6 networks whose last 32 bits are the IPv4 address of the real destination."""
 _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
-"""The addresses that were refused for the current request; None if it may use any."""
+"""The addresses that were refused for the current request; None if it may use any.
+
+A context variable, because aiohttp does not tell its socket factory which request it is for.
+"""
 MAX_HEADER = 2**16
 """Bytes in a header of a response, as in pip."""
 _SAFE = "!$%&'()*+,/:;=?@[]~"
+"""Characters that stay as they are in a URL. With "%" among them, nothing is quoted twice."""
 
 
 class AsyncPool:
@@ -60,6 +72,7 @@ class AsyncPool:
         self.hosts = HostLookup()
         self._session: aiohttp.ClientSession | None = None
         self._is_closed = False
+        # Weak, so that a host is forgotten when no request holds or awaits its semaphore.
         self._file_slots: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     def file_slot(self, url: str) -> asyncio.Semaphore:
@@ -82,6 +95,7 @@ class AsyncPool:
                     socket_factory=_open_socket,
                 ),
                 headers={"User-Agent": USER_AGENT},
+                # Clients with different logins share a pool, and must not share cookies.
                 cookie_jar=aiohttp.DummyCookieJar(),
                 read_bufsize=2**18,
                 max_field_size=MAX_HEADER,
@@ -126,7 +140,8 @@ class AsyncTransport:
         self.pool = pool or AsyncPool()
         self._headers = headers or {}
         self._cookie = cookie
-        self._is_inside = is_public(self._index.hostname or "") is False
+        # For an index with a host name this starts as False; see `_require_private_index`.
+        self._is_index_private = is_public(self._index.hostname or "") is False
 
     async def request(
         self,
@@ -149,10 +164,13 @@ class AsyncTransport:
         for _ in range(MAX_REDIRECTS + 1):
             response = await self._send_authorized(url, headers, data, raw=raw, head=head)
             target = response.headers.get("Location")
-            if not follow or data is not None or response.status not in REDIRECTS or not target:
+            is_redirect = response.status in REDIRECTS
+            may_follow = follow and data is None
+            if not (is_redirect and may_follow and target):
                 return response
             response.release()
             url = redirected(url, target)
+            # Whoever has asked for https relies on it: anybody on the way could answer plain http.
             if is_secure and not url.startswith("https:"):
                 raise BadAnswer(f"{without_credentials(url)} is plain http, after a redirect")
         raise BadAnswer(f"{without_credentials(url)}: more than {MAX_REDIRECTS} redirects")
@@ -175,19 +193,25 @@ class AsyncTransport:
     ) -> aiohttp.ClientResponse:
         known = self.credentials.find(url)
         response = await self._send(url, headers, known, data, raw=raw, head=head)
+        if response.status != 401:
+            return response
         # Passwords from the keyring go only to the index, not to hosts that it links to.
-        if response.status == 401 and urlsplit(without_credentials(url))[:2] == self._index[:2]:
-            found = await asyncio.to_thread(self.credentials.ask_keyring, url)
-            if found not in {None, known}:
-                response.release()
-                return await self._send(url, headers, found, data, raw=raw, head=head)
-        return response
+        is_index = urlsplit(without_credentials(url))[:2] == self._index[:2]
+        if not is_index:
+            return response
+        # As in pip, the keyring is asked only after a 401. It may start a program, which blocks.
+        found = await asyncio.to_thread(self.credentials.ask_keyring, url)
+        if found is None or found == known:
+            # The same request would get the same answer.
+            return response
+        response.release()
+        return await self._send(url, headers, found, data, raw=raw, head=head)
 
     async def _send(
         self,
         url: str,
         headers: Mapping[str, str],
-        secret: str | None,
+        authorization: str | None,
         data: bytes | None,
         *,
         raw: bool,
@@ -197,39 +221,64 @@ class AsyncTransport:
         proxy, proxy_headers = self._settings.proxy_for(url)
         host = urlsplit(url).hostname or ""
         if proxy and is_public(host) is False:
-            # The proxy may well be on this machine.
-            await self._refuse_unless_inside(url, host)
-        options: dict[str, Any] = {"proxy": proxy or None, "data": data, "allow_redirects": False}
-        options["headers"] = {**headers, **self._headers}
-        options["headers"] |= {"Authorization": secret} if secret else {}
-        if self._cookie and origin(url) == origin(self._index.geturl()):
-            options["headers"]["Cookie"] = self._cookie
-        options["timeout"] = aiohttp.ClientTimeout(
-            sock_connect=self.timeout, sock_read=self.timeout
-        )
-        options["auto_decompress"] = not raw and "Accept-Encoding" not in headers
+            # The connection goes to the proxy, which may well be on this machine, so its address
+            # says nothing. What is left to check is a URL that names a private address itself.
+            await self._require_private_index(url, host)
+        sent = self._all_headers(url, headers, authorization)
+        options: dict[str, Any] = {
+            "proxy": proxy or None,
+            "data": data,
+            "allow_redirects": False,
+            # No limit for the whole transfer: a large wheel may take an hour on a slow line.
+            "timeout": aiohttp.ClientTimeout(sock_connect=self.timeout, sock_read=self.timeout),
+            # A caller that names an encoding wants the bytes in that encoding.
+            "auto_decompress": not raw and "Accept-Encoding" not in headers,
+        }
         if url.startswith("https:"):
+            # The proxy's login goes with CONNECT. Inside the tunnel, the host would get it.
             options |= {"ssl": self._settings.tls_context(url), "proxy_headers": proxy_headers}
         else:
-            options["headers"] |= proxy_headers
-        method = "HEAD" if head else "GET" if data is None else "POST"
+            # There is no tunnel: the proxy reads the request itself.
+            sent |= proxy_headers
+        method = _method(data, head=head)
+        # This runs twice at most: `_require_private_index` raises, or turns the check off.
         while True:
             refused: list[str] = []
-            _refusals.set(None if proxy or self._is_inside else refused)
+            may_use_any_address = bool(proxy) or self._is_index_private
+            _refusals.set(None if may_use_any_address else refused)
             try:
-                return await self.pool.session.request(method, _as_written(url), **options)
+                return await self.pool.session.request(
+                    method, _as_written(url), headers=sent, **options
+                )
             except aiohttp.ClientConnectorError:
+                # aiohttp reports our own refusal like any other failure to connect.
                 if not refused:
                     raise
-            await self._refuse_unless_inside(url, refused[0])
+            await self._require_private_index(url, refused[0])
 
-    async def _refuse_unless_inside(self, url: str, address: str) -> None:
-        """Raise PrivateAddress unless the index itself is at a private address now."""
-        if not self._is_inside:
+    def _all_headers(
+        self, url: str, headers: Mapping[str, str], authorization: str | None
+    ) -> dict[str, str]:
+        combined = {**headers, **self._headers}
+        if authorization:
+            combined["Authorization"] = authorization
+        # A tool has sent the cookie for this host. It may be a login, so it follows no redirect to
+        # another one.
+        if self._cookie and origin(url) == origin(self._index.geturl()):
+            combined["Cookie"] = self._cookie
+        return combined
+
+    async def _require_private_index(self, url: str, address: str) -> None:
+        """Raise PrivateAddress unless the index itself is at a private address now.
+
+        A company's index, such as `https://packages.corp.example/`, shows that only when its name
+        is looked up. If the lookup fails, the index counts as public.
+        """
+        if not self._is_index_private:
             with contextlib.suppress(OSError):
                 found = await self.pool.hosts.resolve(self._index.hostname or "")
-                self._is_inside = any(not is_public(each["host"]) for each in found)
-        if not self._is_inside:
+                self._is_index_private = any(not is_public(each["host"]) for each in found)
+        if not self._is_index_private:
             raise PrivateAddress(
                 f"{without_credentials(url)} leads to {address}, a private address, but the index"
                 " is at a public one"
@@ -243,12 +292,18 @@ async def accepts_connections(url: str, settings: ConnectionSettings, seconds: f
         async with asyncio.timeout(seconds):
             _, writer = await asyncio.open_connection(host, port)
     except Unreachable:
-        # Only the tool knows this kind of proxy.
+        # Only the tool knows this kind of proxy, such as SOCKS. That is no sign of an outage.
         return True
     except (OSError, ValueError):
         return False
     writer.close()
     return True
+
+
+def _method(data: bytes | None, *, head: bool) -> str:
+    if head:
+        return "HEAD"
+    return "GET" if data is None else "POST"
 
 
 def _as_written(url: str) -> URL:
@@ -271,9 +326,14 @@ def _open_socket(found: AddrInfoType) -> socket.socket:
 def is_public(host: str) -> bool | None:
     """Return whether an IP address is one of the public internet; None for a name."""
     try:
+        # Without the brackets and the zone of an IPv6 address, as in [fe80::1%eth0].
         address = ipaddress.ip_address(host.strip("[]").partition("%")[0])
     except ValueError:
-        return False if host == "localhost" or host.endswith(".localhost") else None
+        # These names always mean this machine (RFC 6761). Any other may point anywhere.
+        if host == "localhost" or host.endswith(".localhost"):
+            return False
+        return None
     if any(address in network for network in _WITH_IPV4):
+        # For example, 64:ff9b::10.0.0.1 looks public, but a NAT64 gateway sends it to 10.0.0.1.
         address = ipaddress.IPv4Address(int(address) & 0xFFFFFFFF)
     return address.is_global
