@@ -1,4 +1,9 @@
-"""Which index is a node's upstream, and whether a command means the same one."""
+"""Which index is a node's upstream, and whether a command means the same one.
+
+A node keeps the upstream with which it was started. A later command may have another index, for
+example by PIP_INDEX_URL or the pip.conf of a virtual environment. It must not get the node's
+packages of the same names in place of those.
+"""
 
 from __future__ import annotations
 
@@ -41,10 +46,15 @@ def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> b
     That is `upstream_of`, or an index that the user has put in its place. `node` is the answer of
     the node at `node_url` to the admin question "upstream".
     """
-    if settings.index_url or is_on_node(pip_index("", os.environ) or "", node_url):
+    if settings.index_url:
+        # The setting `index_url` replaces pip's index, for commands as for the node.
+        return True
+    if is_on_node(pip_index("", os.environ) or "", node_url):
+        # pip itself would ask this node, whatever its upstream is.
         return True
     if node["index_url"] and not is_of_one_command(settings.url):
-        # The node was started with --index-url.
+        # The node was started with --index-url, in place of the user's index, and this command has
+        # none of its own.
         return True
     try:
         ours, theirs = upstream_of(settings).index_url, node["url"]
@@ -66,5 +76,7 @@ def lacks_connection(node: Mapping[str, Any], url: str) -> bool:
 
     ours, inherited = connection_settings(), connection_settings(user_environment(os.environ))
     if ours == inherited:
+        # The command has no settings that a node would not inherit from it.
         return False
+    # Only what matters for this URL counts: a trusted host that is not the index's does not.
     return way(ours) not in {way(inherited), way(ConnectionSettings(*node["connection"]))}

@@ -2,6 +2,16 @@
 
 pip has no stable Python API, so its command line is used; only its default index is read from a
 module. dpip itself contains no index URL.
+
+Three things make this more than a call of `pip config list`:
+
+1. Starting pip takes half a second, and most commands need its configuration. So variables are read
+   here, pip is started only if one of its files mentions the option (`settings_on`), and its output
+   is cached (`cached_output`).
+2. pip may be configured to use the node, by `dpip setup` or by hand. A node that followed that
+   would ask itself, so `pip_index` finds the index that pip had before.
+3. A node outlives the command that starts it, and serves other shells. `user_environment` separates
+   what holds for the user from what holds for one command, such as its PIP_INDEX_URL.
 """
 
 from __future__ import annotations
@@ -38,6 +48,7 @@ _PUBLIC = (
     "from pip._internal.models.index import PyPI; print(PyPI.simple_url, PyPI.file_storage_domain)"
 )
 _SECTIONS = (":env:", "install", "download", "global")
+"""By priority. Under ":env:", `pip config list` shows the variables."""
 _CONNECTION = {
     "proxy": "PIP_PROXY",
     "cert": "PIP_CERT",
@@ -57,6 +68,7 @@ _FILES = frozenset(
 )
 """Variables that name a file."""
 _OF_ONE_COMMAND = ("PIP_", "UV_", "POETRY_", "PDM_", "VIRTUAL_ENV", "CONDA_PREFIX")
+"""Prefixes of the variables that may be set for one command or one shell only."""
 
 
 class PipMissing(DpipError):
@@ -103,11 +115,16 @@ def environment_python(environ: Mapping[str, str] | None = None) -> Path:
 
 def has_pip(python: Path) -> bool:
     """Return whether a Python has pip, if possible without starting it."""
-    if python.samefile(sys.executable) and python.parent == Path(sys.executable).parent:
+    # The Pythons of virtual environments are links to the same file, so the folder counts too.
+    is_this_python = (
+        python.samefile(sys.executable) and python.parent == Path(sys.executable).parent
+    )
+    if is_this_python:
         return importlib.util.find_spec("pip") is not None
-    places = ("lib/python*/site-packages", "Lib/site-packages")
-    if any(any(environment_of(python).glob(f"{place}/pip/__main__.py")) for place in places):
-        return True
+    for place in ("lib/python*/site-packages", "Lib/site-packages"):
+        if any(environment_of(python).glob(f"{place}/pip/__main__.py")):
+            return True
+    # pip may still be elsewhere, as in Debian's dist-packages. Only that Python can tell.
     code = "import sys, importlib.util as u; sys.exit(u.find_spec('pip') is None)"
     return subprocess.run(with_safe_path(python, "-c", code), check=False).returncode == 0
 
@@ -116,6 +133,7 @@ def ask_pip(python: Path, environ: Mapping[str, str] | None = None) -> PipSettin
     """Return the settings in `pip config list`."""
     values: dict[str, dict[str, str]] = {}
     for line in _pip(python, "config", "list", environ=environ).splitlines():
+        # For example: global.index-url='https://index.example/simple/'
         name, equals, text = line.partition("=")
         section, dot, key = name.rpartition(".")
         if equals and dot:
@@ -124,9 +142,13 @@ def ask_pip(python: Path, environ: Mapping[str, str] | None = None) -> PipSettin
 
 
 def option_names(python: Path, environ: Mapping[str, str]) -> list[str]:
-    """Return the long options in the help of `pip install`, without their dashes."""
+    """Return the long options in the help of `pip install`, without their dashes.
+
+    They tell pip's own variables from those of other programs, such as PIP_VERSION.
+    """
 
     def ask() -> str:
+        # Wide, so that no option is broken at a hyphen.
         text = _run([python, "-m", "pip", "install", "--help"], {**environ, "COLUMNS": "400"})
         return " ".join(re.findall(r"--([a-z][a-z0-9-]*)", text))
 
@@ -142,10 +164,10 @@ class PublicIndex(NamedTuple):
 
 def public_index(python: Path | None = None) -> PublicIndex:
     """Return the index that pip uses without any configuration."""
-    words = ("-c", _PUBLIC)
+    arguments = ("-c", _PUBLIC)
     python = python or environment_python()
     # No variable changes this answer, so commands with other variables share it.
-    found = cached_output(python, words, {}, lambda: _run([python, *words], os.environ))
+    found = cached_output(python, arguments, {}, lambda: _run([python, *arguments], os.environ))
     return PublicIndex(*found.split())
 
 
@@ -172,13 +194,18 @@ def pip_index(own_url: str, environ: Mapping[str, str], *, undo_setup: bool = Fa
     pip names it, this is the index that pip had before. With `undo_setup`, that holds for any node
     that `dpip setup` has named, such as that of a deleted home.
     """
-    if (named := environ.get("PIP_INDEX_URL")) and not is_on_node(named, own_url):
+    named = environ.get("PIP_INDEX_URL")
+    if named and not is_on_node(named, own_url):
         return named
+    # If the variable names the node, the files decide. pip must not see it, or it would win again.
     environ = {name: value for name, value in environ.items() if name != "PIP_INDEX_URL"}
     found = settings_on(["index-url"], environ).get("index-url")
     if found and (undo_setup or is_on_node(found, own_url)):
         found = _before_setup(found, environ)
-    return None if found is None or is_on_node(found, own_url) else found
+    if found is None or is_on_node(found, own_url):
+        # If the user has written the node's URL by hand, nothing says what was there before.
+        return None
+    return found
 
 
 def is_on_node(url: str, node_url: str) -> bool:
@@ -188,8 +215,10 @@ def is_on_node(url: str, node_url: str) -> bool:
     (_, host, port), (_, own_host, own_port) = origin(url), origin(node_url)
     local = {"127.0.0.1", "::1", "localhost"}
     if own_host in {"0.0.0.0", "::"}:
+        # A node that listens on all addresses is also reached by the name of the machine.
         local |= {own_host, socket.gethostname().lower()}
-    return port == own_port and (host == own_host or {host, own_host} <= local)
+    are_both_local = host in local and own_host in local
+    return port == own_port and (host == own_host or are_both_local)
 
 
 def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:
@@ -198,12 +227,20 @@ def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:
     paths = [path for kind in pip_files(python, environ).values() for path in kind]
     # The last file has priority.
     texts = [_text(path) for path in reversed(paths)]
-    if not any(is_changed(text) and url in text and url not in restore(text) for text in texts):
+
+    def is_from_setup(text: str) -> bool:
+        # `restore` undoes the setup. A URL that is still there afterwards is the user's own.
+        return is_changed(text) and url in text and url not in restore(text)
+
+    if not any(map(is_from_setup, texts)):
         return url
+    # pip reads only the files on the disk, so their restored text is parsed here. The earlier
+    # index may be in another file than the node's URL: in that of the system, for example.
     for text in texts:
         parser = configparser.RawConfigParser()
         with contextlib.suppress(configparser.Error):
             parser.read_string(restore(text))
+        # pip accepts both spellings.
         for key in ("index-url", "index_url"):
             if before := parser.get("global", key, fallback=""):
                 return before
@@ -211,29 +248,48 @@ def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:
 
 
 def pip_files(python: Path, environ: Mapping[str, str]) -> dict[str, list[Path]]:
-    """Return the configuration files that pip looks for, by kind; pip edits the last of each."""
+    """Return the configuration files that pip looks for, by kind; pip edits the last of each.
+
+    `pip config debug` prints kinds, their files, and the values in those, each further indented:
+
+        global:
+          /etc/pip.conf, exists: True
+            global.timeout: 60
+    """
     found: dict[str, list[Path]] = {}
     kind = ""
     for line in _pip(python, "config", "debug", environ=environ).splitlines():
         if not line.startswith(" "):
             kind = line.rstrip(":")
-        elif (path := line.rpartition(", exists: ")[0].strip()) and not line.startswith("   "):
+            continue
+        is_value = line.startswith("   ")
+        path = line.rpartition(", exists: ")[0].strip()
+        if path and not is_value:
             found.setdefault(kind, []).append(Path(path))
     return found
 
 
 def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...]:
     """Return the extra indexes of the user's pip, except the node at `own_url`."""
-    urls = environ.get("PIP_EXTRA_INDEX_URL", "").split() or _words(
-        settings_on(["extra-index-url"], environ), "extra-index-url"
-    )
+    urls = _list_option("extra-index-url", environ)
     return tuple(url for url in urls if not is_on_node(url, own_url))
 
 
 def find_links(environ: Mapping[str, str]) -> tuple[str, ...]:
     """Return the --find-links of the user's pip."""
-    named = tuple(environ.get("PIP_FIND_LINKS", "").split())
-    return named or _words(settings_on(["find-links"], environ), "find-links")
+    return _list_option("find-links", environ)
+
+
+def _list_option(option: str, environ: Mapping[str, str]) -> tuple[str, ...]:
+    """Return an option with several values. As in pip, a variable replaces those of the files."""
+    values = environ.get(_variable(option), "").split()
+    if not values:
+        values = (settings_on([option], environ).get(option) or "").split()
+    return tuple(values)
+
+
+def _variable(option: str) -> str:
+    return f"PIP_{option.upper().replace('-', '_')}"
 
 
 def connection_settings(environ: Mapping[str, str] | None = None) -> ConnectionSettings:
@@ -254,20 +310,27 @@ def _absolute(path: str) -> str:
 def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettings:
     """Return pip's settings if one of its files may name one of these options, else none.
 
-    Only then is pip started. Variables (`PIP_…`) win over files.
+    Only then is pip started. Variables (`PIP_…`) win over files. The result may lack them, so the
+    caller has to read them itself.
     """
-    unknown = [key for key in options if not environ.get(f"PIP_{key.upper().replace('-', '_')}")]
-    if environ.get("PIP_CONFIG_FILE") != os.devnull:  # that turns all files off
-        with contextlib.suppress(PipMissing):
-            python = environment_python(environ)
-            paths = configuration(python, environ)
-            texts = (_text(path).lower().replace("_", "-") for path in paths)
-            if any(key in text for text in texts for key in unknown):
+    if environ.get("PIP_CONFIG_FILE") == os.devnull:
+        # This is how pip is told to read no file at all.
+        return PipSettings()
+    undecided = [option for option in options if not environ.get(_variable(option))]
+    # Without pip, as on a machine that has only uv, there are no settings of pip's to follow.
+    with contextlib.suppress(PipMissing):
+        python = environment_python(environ)
+        for path in configuration(python, environ):
+            # A search of the text is enough: a false hit, say in a comment, only costs time.
+            text = _text(path).lower().replace("_", "-")
+            if any(option in text for option in undecided):
                 return ask_pip(python, environ)
     return PipSettings()
 
 
 def _connection(pip: PipSettings, environ: Mapping[str, str]) -> ConnectionSettings:
+    # pip's settings are written as its variables, so that one function ranks them against those
+    # of other programs, such as HTTPS_PROXY.
     named = {variable: pip.get(key) or "" for key, variable in _CONNECTION.items()}
     return from_environment({**environ, **{name: text for name, text in named.items() if text}})
 
@@ -279,28 +342,26 @@ def _text(path: Path) -> str:
         return ""
 
 
-def _words(pip: PipSettings, key: str) -> tuple[str, ...]:
-    return tuple((pip.get(key) or "").split())
-
-
-def run_pip(python: Path, *words: str) -> str:
+def run_pip(python: Path, *arguments: str) -> str:
     """Return the output of a pip command. Raises PipMissing, also if the command fails."""
-    return _pip(python, *words)
+    return _pip(python, *arguments)
 
 
-def _pip(python: Path, *words: str, environ: Mapping[str, str] | None = None) -> str:
+def _pip(python: Path, *arguments: str, environ: Mapping[str, str] | None = None) -> str:
     """Return the output of a pip command, from the cache if possible."""
     variables = {**(os.environ if environ is None else environ), "COLUMNS": "400"}
-    command = [python, "-m", "pip", "--disable-pip-version-check", *words]
-    if "inspect" in words:
-        # It changes with each install.
+    command = [python, "-m", "pip", "--disable-pip-version-check", *arguments]
+    if "inspect" in arguments:
+        # The output of `pip inspect` changes with each install, which the cache would not notice.
         return _run(command, variables)
-    return cached_output(python, words, variables, lambda: _run(command, variables))
+    return cached_output(python, arguments, variables, lambda: _run(command, variables))
 
 
 def _run(command: Sequence[object], variables: Mapping[str, str]) -> str:
     shown = " ".join(map(str, command[:4]))
     try:
+        # With the safe path, a pip.py in the current directory is not run in place of pip. Both
+        # sides use the same encoding, so that paths arrive intact whatever the locale is.
         done = subprocess.run(
             with_safe_path(*command),
             capture_output=True, encoding="utf-8", errors="surrogateescape", check=False,
@@ -329,23 +390,26 @@ def _literal(text: str) -> str:
 
 FOLDER = "pip"
 _PLACES = frozenset({"HOME", "USERPROFILE", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"})
+"""Variables that decide where pip looks for its files."""
 
 
 def cached_output(
-    python: Path, words: Sequence[str], environ: Mapping[str, str], ask: Callable[[], str]
+    python: Path, arguments: Sequence[str], environ: Mapping[str, str], ask: Callable[[], str]
 ) -> str:
     """Return the result of `ask`, from the cache if it is still valid."""
     installed = pip_of(python)
     if installed is None:
+        # Nothing would show that this pip has been upgraded.
         return ask()
     variables = sorted(
         (name, value)
         for name, value in environ.items()
         if name.startswith("PIP_") or name in _PLACES
     )
-    question = json.dumps([str(python), *words, variables])
+    question = json.dumps([str(python), *arguments, variables])
     # Variables may contain secrets, so only a digest of them is stored.
     digest = blake2b(question.encode("utf-8", "surrogateescape"), digest_size=20).hexdigest()
+    # Files that do not exist count too, so that a new one is noticed.
     states = [state(str(path)) for path in (python, installed, *configuration(python, environ))]
     place = Path(default_directory()) / FOLDER / digest
     cached = _read(place)
@@ -353,7 +417,7 @@ def cached_output(
         return str(cached["answer"])
     answer = ask()
     if "@" not in answer:
-        _keep(place, json.dumps({"states": states, "answer": answer}))
+        _write(place, json.dumps({"states": states, "answer": answer}))
     return answer
 
 
@@ -375,6 +439,7 @@ def pip_of(python: Path) -> Path | None:
     root = environment_of(python)
     patterns = ("lib/python*/*-packages/pip", "Lib/site-packages/pip")
     found = [path for pattern in patterns for path in root.glob(pattern)]
+    # Several Pythons may share a prefix. Then it is not known which pip belongs to this one.
     return found[0] if len(found) == 1 else None
 
 
@@ -386,24 +451,29 @@ def _read(place: Path) -> dict[str, object] | None:
     return cached if isinstance(cached, dict) and isinstance(cached.get("answer"), str) else None
 
 
-def _keep(place: Path, text: str) -> None:
+def _write(place: Path, text: str) -> None:
     try:
         for folder in (place.parent.parent, place.parent):
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace(str(place), text.encode())
     except OSError:
+        # The cache only saves time; a full or read-only disk must not fail the command.
         return
 
 
 def user_environment(environ: Mapping[str, str]) -> dict[str, str]:
     """Return `environ` without the variables of package tools and of the active environment."""
-    return {
-        name: value
-        for name, value in environ.items()
-        if name in NETWORK_VARIABLES
-        or not name.startswith(_OF_ONE_COMMAND)
-        or (name, value) == ("PIP_CONFIG_FILE", os.devnull)
-    }
+    return {name: value for name, value in environ.items() if _holds_for_user(name, value)}
+
+
+def _holds_for_user(name: str, value: str) -> bool:
+    if name in NETWORK_VARIABLES:
+        # Even PIP_PROXY and PIP_CERT: without them, the node might reach no index at all.
+        return True
+    if (name, value) == ("PIP_CONFIG_FILE", os.devnull):
+        # Without it, the node would read the files that the user has turned off.
+        return True
+    return not name.startswith(_OF_ONE_COMMAND)
 
 
 def with_absolute_paths(environ: Mapping[str, str]) -> dict[str, str]:
