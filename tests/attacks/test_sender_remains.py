@@ -20,7 +20,7 @@ from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import File, Project
-from dpip.simple.response import Validators
+from dpip.simple.page import Validators
 from dpip.store.catalog import page_rows
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.senders import forget_senders

@@ -6,6 +6,7 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.base.handlers.requests import GET
 from dpip.client.changes import remove_route, set_route
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.policy import Access, Policy, Route, nothing_at
@@ -19,21 +20,19 @@ from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Status
 from dpip.node.relay.relay import Relay
 from dpip.node.routing import AND_BELOW, router
-from dpip.simple.server.legacy_json import JsonResponses
-from dpip.simple.server.page_responses import redirect_to_root
-from dpip.simple.server.requests import GET
+from dpip.simple.server import JsonResponses, redirect_to_root
 
 if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
     from starlette.types import ASGIApp
 
+    from dpip.base.handlers.responses import Handler
     from dpip.node.access.policy import Endpoint, View
     from dpip.node.admin.application import Operations
     from dpip.node.admin.settings import Launch
     from dpip.node.core import NodeCore
     from dpip.node.extensions import Extensions
-    from dpip.simple.server.responses import Handler
 
 
 class NodeApplication:

@@ -14,6 +14,7 @@ from dpip.node.rules import ReleaseRules
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+    from dpip.base.handlers.responses import Handler
     from dpip.cache.files.files import ShareMetadata
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies, PagePeers
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
     from dpip.node.service import Service
     from dpip.settings import Settings
     from dpip.simple.page import PageFilter
-    from dpip.simple.server.responses import Handler
 
     LiveSettings = Mapping[tuple[str, ...], Callable[[Settings], None]]
     """Names of settings that need no restart, with the function that applies them."""

@@ -21,7 +21,7 @@ from dpip.cache.pages.freshness import CONFIRMED_FOR, FreshnessPolicy
 from dpip.cache.pages.nearest import NearestPages
 from dpip.cache.pages.writes import PageWrites
 from dpip.simple.routing import DEFAULT_SOURCE, routed_entries
-from dpip.simple.server.page_responses import RenderedPages
+from dpip.simple.server import RenderedPages
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.base.handlers.responses import Handler
     from dpip.ipfs.blockstore import Blockstore
-    from dpip.simple.server.file_responses import FileHandler
-    from dpip.simple.server.responses import Handler
+    from dpip.simple.server import FileHandler
 
 
 class ReleaseRules:

@@ -11,7 +11,7 @@ import pytest
 from dpip.cli import main
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.archive_metadata import Distribution
-from dpip.simple.server.upload import Upload
+from dpip.simple.upload import Upload
 from dpip.store.databases import Databases
 
 

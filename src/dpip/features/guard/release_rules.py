@@ -12,11 +12,11 @@ from dpip.node.rules import ReleaseRules
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from dpip.base.handlers.responses import Handler
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.serving import BlockedContent
     from dpip.ipfs.blockstore import Blockstore
-    from dpip.simple.server.file_responses import FileHandler
-    from dpip.simple.server.responses import Handler
+    from dpip.simple.server import FileHandler
 
 
 class GuardRules(ReleaseRules):

@@ -11,7 +11,7 @@ from dpip.base.errors import UsageError
 from dpip.features.private.packages import NoSuchToken, PrivatePackages, format_time
 from dpip.simple.archive_metadata import describe
 from dpip.simple.routing import PRIVATE, normalize_route
-from dpip.simple.server.upload import Upload
+from dpip.simple.upload import Upload
 
 if TYPE_CHECKING:
     from dpip.store.databases import Databases

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.archive_metadata import read_distribution
-from dpip.simple.json_codec import decode_project
+from dpip.simple.codecs import decode_json_page
 from dpip.simple.routing import PRIVATE
 from dpip.store.content_store import ipfs_errors, opened
 
@@ -24,7 +24,7 @@ def relist_uploads(databases: Databases) -> None:
     with opened(databases.home.root) as contents:
         for (name,) in catalog.read("SELECT name FROM projects WHERE source=?", PRIVATE):
             page = catalog.page(name)
-            for file in decode_project(page.json).files if page else ():
+            for file in decode_json_page(page.json).files if page else ():
                 sha256 = file.sha256 or ""
                 try:
                     with ipfs_errors():

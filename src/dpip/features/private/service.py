@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.base.handlers.requests import GET
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.private import changes
 from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages
@@ -17,9 +18,7 @@ from dpip.node.index import NamedSource
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
 from dpip.simple.routing import PRIVATE
-from dpip.simple.server.integrity import ProvenanceResponses
-from dpip.simple.server.requests import GET
-from dpip.simple.server.upload_server import UploadServer
+from dpip.simple.server import ProvenanceResponses, UploadServer
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -29,12 +29,12 @@ from dpip.node.service import Service
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from dpip.base.handlers.responses import Handler
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.ipfs.cid import CID
     from dpip.node.access.policy import View
     from dpip.node.core import NodeCore
     from dpip.settings import Settings
-    from dpip.simple.server.responses import Handler
 
 log = logging.getLogger(__name__)
 FOLLOWED_HINT = "Run `dpip index refresh --wait`, or name another gateway with `dpip index use`."

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.base.handlers.requests import POST
 from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import Subject
@@ -27,7 +28,6 @@ from dpip.node.monitoring.refusals import Explainer
 from dpip.node.relay.errors import NotOnThisIndex
 from dpip.node.service import Service
 from dpip.simple.routing import TEAM
-from dpip.simple.server.requests import POST
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
 
 if TYPE_CHECKING:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.base.handlers.requests import GET
 from dpip.features.web.site import WebSite
 from dpip.features.web.visitors import identify
 from dpip.node.access.policy import Access, Route
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
-from dpip.simple.server.requests import GET
 
 if TYPE_CHECKING:
     from starlette.requests import Request

@@ -26,13 +26,14 @@ from dpip.ipfs.gateway.request import requested_path
 from dpip.node.access.access_control import CROSS_SITE, Readers
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
-from dpip.simple.server.file_responses import RequestedFile
+from dpip.simple.server import RequestedFile
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
     from starlette.requests import Request
 
+    from dpip.base.handlers.responses import Handler
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.client.ipc.owner import Owner
     from dpip.node.index import Index
@@ -40,8 +41,7 @@ if TYPE_CHECKING:
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageRequest, PageSource
     from dpip.simple.repository import ArrivingFile, FileSource, WholeFile
-    from dpip.simple.server.file_responses import FileHandler, ServeFile
-    from dpip.simple.server.responses import Handler
+    from dpip.simple.server import FileHandler, ServeFile
     from dpip.store.stores import Stores
 
 

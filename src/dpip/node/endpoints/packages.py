@@ -9,9 +9,7 @@ from typing import TYPE_CHECKING
 from dpip.cache.files.hits import counting_hits
 from dpip.node.endpoints.stored_files import StoredFiles
 from dpip.node.relay.host_paths import HostPaths
-from dpip.simple.server.file_server import FileServer
-from dpip.simple.server.integrity import ProvenanceResponses
-from dpip.simple.server.page_responses import PageResponses
+from dpip.simple.server import FileServer, PageResponses, ProvenanceResponses
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -21,7 +19,7 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import View
     from dpip.node.core import NodeCore
     from dpip.node.rules import ReleaseRules
-    from dpip.simple.server.file_responses import FileHandler, ServeFile
+    from dpip.simple.server import FileHandler, ServeFile
 
 
 @dataclass(frozen=True, slots=True)

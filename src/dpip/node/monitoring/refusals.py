@@ -17,11 +17,11 @@ from collections import deque
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from dpip.base.handlers.requests import client_address
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server.requests import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -7,8 +7,8 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from dpip import __version__
+from dpip.base.handlers.responses import uncached_json
 from dpip.node.access.sessions import is_owner
-from dpip.simple.server.responses import uncached_json
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -23,6 +23,8 @@ from urllib.parse import unquote
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import header, resources
+from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.urls import index_root, location_of
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.node.relay.connections import ToolConnections
@@ -36,9 +38,7 @@ from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_res
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server.page_responses import PageResponses, naming_outage, page_request
-from dpip.simple.server.requests import header, resources
-from dpip.simple.server.responses import uncached_json
+from dpip.simple.server import PageResponses, naming_outage, page_request
 from dpip.store.catalog.file_records import UNVERIFIED
 
 if TYPE_CHECKING:
