@@ -9,12 +9,35 @@ more, as a last resort. Nothing here knows which source is which, only whether i
   one at a time. If that runs out, the untrusted sources are given up.
 - If the hash is wrong and untrusted bytes took part, only these are dropped, and the sources are
   asked again.
+
+Why did a file come from upstream, and not from a peer?
+-------------------------------------------------------
+
+The sources are the shared bucket, peers, the team's node and the URL on the page ("upstream"), in
+this order. So upstream sends whatever the others have left. With the setting `log_level` at
+`debug`, the node logs for each file the bytes from each source and one of four reasons, which
+`dpip status` adds up (`FileTransfer.miss_reason`):
+
+- "files that are not shared": no peer was asked. The file is private, has no SHA-256 on its page,
+  or is from another index than the node's own. See `PeerExchange.open` in
+  `features/peers/transfer/exchange.py`.
+- "peers out of reach": a peer stopped answering, or none has answered this node's greeting.
+  `features/peers/table.py` knows which peers are left out and for how long, and `dpip peers` shows
+  it.
+- "peers too slow": clients could not wait any longer (`FileTransfer._read`), or the peer was much
+  slower than upstream (`Follower._gives_up` in `features/peers/transfer/follow.py`).
+- "no peer had it": everything else. There are no peers, or this node was the first to want the
+  file. Or the peer that has it was left out after an earlier failure, or sent wrong bytes. Or it
+  does not share the file, because there it is blocked or private, or upstream needs a login: such a
+  peer answers as if it did not have it. The docstring of `follow.py` says how a peer is chosen.
+
+The team's node is asked for the same files as peers, if it is connected. It has no reason of its
+own: if it fails, the log says "a file does not come from the team's node".
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import Counter
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
@@ -36,6 +59,7 @@ if TYPE_CHECKING:
 MAX_MISMATCHES = 6
 """Wrong files with untrusted bytes after which only trusted sources are asked."""
 PREVIEW_INTERVAL = 0.5
+"""Seconds between two bytes of a preview."""
 PREVIEW_BYTES = 2**14
 """The most for one file. Each waiting node requests them, so small files get fewer."""
 
@@ -48,7 +72,11 @@ class Transferred(NamedTuple):
 
 
 class FileTransfer:
-    """The `Sink` of one download."""
+    """The `Sink` of one download.
+
+    `run` works on three levels. `_complete` repeats until the hash is right, `_ask_sources` goes
+    through the sources, and `_read` lets one of them send.
+    """
 
     def __init__(
         self,
@@ -66,10 +94,14 @@ class FileTransfer:
         self._timeouts = timeouts
         self._writer: PartWriter
         self._reader = readers[-1]
+        """The source that is being asked, or was asked last."""
         self._errors: dict[BlobReader, DpipError] = {}
+        """The sources that have failed, in order. They are not asked again."""
         self._preview: asyncio.Task[None] | None = None
         self._mismatches = 0
-        self._is_too_late = self._is_discarding = False
+        self._is_too_late = False
+        """Whether clients have waited for untrusted bytes as long as they can."""
+        self._is_discarding = False
         self.sizes: Counter[str] = Counter()
         """The bytes that each source has added to the file, by its name."""
 
@@ -83,8 +115,10 @@ class FileTransfer:
         """Why the file did not come from peers: the answer that `dpip status` adds up."""
         if self._is_too_late:
             return MissReason.SLOW
-        reasons = (reader.miss_reason for reader in self._readers)
-        return next(filter(None, reasons), MissReason.ABSENT)
+        for reader in self._readers:
+            if reader.miss_reason is not None:
+                return reader.miss_reason
+        return MissReason.ABSENT
 
     async def run(self) -> Transferred | StoredCopy:
         """Complete the partial file, or find a copy in the store.
@@ -101,23 +135,31 @@ class FileTransfer:
         finally:
             self._stop_preview()
             await self._writer.close()
+        # The preview came by a request of its own, so the hash does not cover it. If it differs,
+        # clients have a wrong beginning, and must not get the end.
         if not self._download.matches_preview(self._request.path):
             message = f"{self._record.filename}: a range from the index differs from the file"
             raise UpstreamInvalid(message, retry_after=0)
         return found
 
     async def _resume(self) -> None:
+        """Take over what an earlier download has left, and decide how soon clients may read."""
         download, writer = self._download, self._writer
         await writer.resume()
         if writer.found is PartState.DAMAGED:
+            # A client of the earlier download may have bytes that can no longer be verified.
             await self._editions.increment(download.key)
         download.edition = self._editions.get(download.key)
-        has_failed = download.edition or writer.found is not PartState.NOTHING
-        download.check_delay = (
-            self._timeouts.hash_check_after_failure if has_failed else self._timeouts.hash_check
-        )
+
+        has_failed_before = download.edition > 0 or writer.found is not PartState.NOTHING
         if writer.found is PartState.UNKNOWN:
+            # Nothing shows that the bytes on disk are intact, so clients wait for the hash.
             download.check_delay = inf
+        elif has_failed_before:
+            # It may fail again. As long as no client has a byte, it can be repeated unnoticed.
+            download.check_delay = self._timeouts.hash_check_after_failure
+        else:
+            download.check_delay = self._timeouts.hash_check
 
     async def _complete(self) -> StoredCopy | None:
         """Ask the sources until the file has no untrusted bytes, or the right hash."""
@@ -125,54 +167,96 @@ class FileTransfer:
             try:
                 if (copy := await self._ask_sources()) is not None:
                     return copy
-                is_trusted = self._reader.is_trusted and not self._writer.has_untrusted
-                if is_trusted or await self._writer.sha256() == self._record.sha256:
+                # The last source counts even if it has added no byte: a peer may claim that
+                # the file is empty, or ends where an earlier download has stopped.
+                if self._reader.is_trusted and not self._writer.has_untrusted:
+                    # No peer can be to blame. `Downloader` checks the hash.
+                    return None
+                if await self._writer.sha256() == self._record.sha256:
                     return None
             except UpstreamInvalid:
                 # Untrusted bytes may have led beyond the end of the file.
                 if not self._writer.has_untrusted:
                     raise
+            # The file is wrong. The readers leave out whoever they suspect, and are asked again.
             self._mismatches += 1
             for reader in self._readers:
                 reader.reject()
             await self.discard()
             if self.position and not self._download.has_readers:
-                # What is left of an earlier attempt may be the wrong part.
+                # What is left of an earlier attempt may be the wrong part. After this error,
+                # `Downloader` deletes it.
                 raise UpstreamInvalid(f"{self._record.filename}: hash mismatch", retry_after=0)
 
     async def _ask_sources(self) -> StoredCopy | None:
+        """Ask the sources in order, until one says that the file is complete.
+
+        The second round is for a failure of upstream. Then a slow peer, or one that has failed
+        before, is better than no file.
+        """
         for last_resort in (False, True):
             for reader in self._readers:
                 if self.position and self.position == self._record.size:
+                    # All bytes are here, though no source has said so: a peer has gone after
+                    # its last one, say. There is no range left to request.
                     return None
-                is_too_late = self._is_too_late and not last_resort
-                is_given_up = is_too_late or self._mismatches >= MAX_MISMATCHES
-                if reader in self._errors or (is_given_up and not reader.is_trusted):
+                if not self._may_ask(reader, last_resort=last_resort):
                     continue
                 try:
-                    if outcome := await self._read(reader, last_resort=last_resort):
-                        return outcome if isinstance(outcome, StoredCopy) else None
+                    outcome = await self._read(reader, last_resort=last_resort)
                 except (FileNotFound, UpstreamUnavailable) as error:
                     self._errors[reader] = error
+                    continue
+                if isinstance(outcome, StoredCopy):
+                    return outcome
+                if outcome:
+                    return None
+        # The last error is usually that of upstream, which the tool would have got without dpip.
         no_source = FileNotFound(f"no source has {self._record.filename}")
         raise next(reversed(self._errors.values()), no_source)
 
+    def _may_ask(self, reader: BlobReader, *, last_resort: bool) -> bool:
+        if reader in self._errors:
+            return False
+        if reader.is_trusted:
+            return True
+        if self._mismatches >= MAX_MISMATCHES:
+            # Otherwise lying peers could keep the download going for ever.
+            return False
+        # Clients that are out of time need bytes that they can get at once, if there are any.
+        return last_resort or not self._is_too_late
+
     async def _read(self, reader: BlobReader, *, last_resort: bool) -> bool | StoredCopy:
+        """Let one source send; return what `BlobReader.read` does."""
         self._reader = reader
-        if not reader.is_trusted or self._writer.has_untrusted:
-            self._preview = self._preview or asyncio.create_task(self._send_preview())
-            reading = asyncio.create_task(reader.read(self, last_resort=last_resort))
-            try:
-                await asyncio.wait([reading, self._preview], return_when=asyncio.FIRST_COMPLETED)
-                if reading.done():
-                    return reading.result()
-            finally:
-                reading.cancel()
-                await asyncio.gather(reading, return_exceptions=True)
+        # Clients also wait if upstream continues a file that a peer has begun.
+        clients_must_wait = not reader.is_trusted or self._writer.has_untrusted
+        if clients_must_wait:
+            outcome = await self._read_during_preview(reader, last_resort=last_resort)
+            if outcome is not None:
+                return outcome
+            # Without the untrusted bytes, clients can get those of a trusted source at once.
             self._is_too_late = True
             await self.discard()
         self._stop_preview()
-        return reader.is_trusted and await reader.read(self, last_resort=last_resort)
+        if not reader.is_trusted:
+            return False
+        return await reader.read(self, last_resort=last_resort)
+
+    async def _read_during_preview(
+        self, reader: BlobReader, *, last_resort: bool
+    ) -> bool | StoredCopy | None:
+        """Let a source send while clients wait; return None if they cannot wait for its end."""
+        # Clients wait for all sources together, so the next one continues the same preview.
+        if self._preview is None:
+            self._preview = asyncio.create_task(self._send_preview())
+        reading = asyncio.create_task(reader.read(self, last_resort=last_resort))
+        try:
+            await asyncio.wait([reading, self._preview], return_when=asyncio.FIRST_COMPLETED)
+            return reading.result() if reading.done() else None
+        finally:
+            reading.cancel()
+            await asyncio.gather(reading, return_exceptions=True)
 
     def _stop_preview(self) -> None:
         if self._preview is not None:
@@ -180,24 +264,39 @@ class FileTransfer:
         self._preview = None
 
     async def _send_preview(self) -> None:
-        """Return when clients cannot be kept waiting any longer."""
+        """Return when clients cannot be kept waiting any longer.
+
+        pip gives up after 15 seconds without a byte, and a large wheel from a peer can take
+        minutes. A single byte now and then is enough to keep it waiting.
+        """
         await asyncio.sleep(self._timeouts.unverified_file)
-        download, head = self._download, None
+        download = self._download
+        # Clients have all trusted bytes but the last one, which is always held back.
         offset = max(0, download.written - 1)
-        length = min(PREVIEW_BYTES, 256 + (self._record.size or self._request.max_size) // 2**13)
-        with contextlib.suppress(DpipError, TimeoutError):
-            try:
+        # Enough for two minutes, and one more for each megabyte of the file.
+        size = self._record.size or self._request.max_size
+        length = min(PREVIEW_BYTES, 256 + size // 2**13)
+
+        sample = None
+        try:
+            # There is only one preview for a file, because only one is compared with it later.
+            if not download.preview:
                 async with asyncio.timeout(self._timeouts.preview):
-                    head = None if download.preview else await self.sample(offset, length)
-            except UpstreamInvalid:
-                return
-        if head is None:
-            # No trusted source answers, so it would not help to give up.
+                    sample = await self.sample(offset, length)
+        except UpstreamInvalid:
+            # Upstream answers, but sends no ranges. Only the file itself can keep clients waiting.
+            return
+        except (DpipError, TimeoutError):
+            pass
+
+        if sample is None:
+            # No trusted source answers, or it has had its turn. It would not help to give up.
             await asyncio.Event().wait()
-        elif head.offset == offset:
-            download.start(self._request.path, head.size)
-            for count in range(1, len(head.data)):
-                download.set_preview(offset, head.data[:count])
+        elif sample.offset == offset:
+            download.start(self._request.path, sample.size)
+            # Without the last byte of the sample, which may be the last one of the file.
+            for count in range(1, len(sample.data)):
+                download.set_preview(offset, sample.data[:count])
                 await asyncio.sleep(PREVIEW_INTERVAL)
 
     @property
@@ -220,6 +319,7 @@ class FileTransfer:
         if self._writer.has_untrusted or self._is_discarding:
             # The caller may be cancelled half-way; then the next call finishes the work.
             self._is_discarding = True
+            # Closing cuts them off. A hash cannot be rewound, so a new writer hashes the rest.
             await self._writer.close()
             self._writer = PartWriter(self._request.path, self._download.advance)
             await self._writer.resume()

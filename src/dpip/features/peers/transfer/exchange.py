@@ -2,6 +2,13 @@
 
 Files are passed on while they arrive, and later from the store. Pages and metadata files, here
 called documents, are passed on whole, from a folder with the latest ones as upstream sent them.
+
+This module decides whether peers are asked at all (`PeerExchange.open`). `follow.py` chooses the
+peer and reads from it, and `server.py` is the other side.
+
+Content is entered in `PeerExchange.contents` before this node has a byte of it. When ten machines
+begin the same install, each can thus see that the others want the file too, and all but one wait in
+place of asking upstream.
 """
 
 from __future__ import annotations
@@ -49,9 +56,11 @@ if TYPE_CHECKING:
 
 MAX_DOCUMENT_SIZE = 2**25
 MAX_DOCUMENTS = 4000
+"""With MAX_FOLDER_SIZE, in bytes, the limit above which the oldest documents are deleted."""
 MAX_FOLDER_SIZE = 2**27
 MAX_CLAIMS = 2**16
 FALSE_CLAIM_PENALTY = 120.0
+"""Seconds for which a peer is left out that has listed a file as stored, and not sent it."""
 
 
 class SharingRules(Protocol):
@@ -101,24 +110,39 @@ class PeerExchange:
         self._folder = folder
         self._leaves = leaves
         self._document_sizes: dict[str, int] = {}
+        """The complete documents in `contents`, the oldest first."""
         self._claims: set[tuple[Peer, str]] = set()
         """Peers, each with a file that it has listed as stored."""
         self._can_verify_pages = True
+        """Whether the last page from upstream had a proof that peers can check. If not, asking for
+        a page's headers first would only cost time."""
         shutil.rmtree(folder, ignore_errors=True)
 
     async def if_connected(self) -> PeerExchange | None:
         """Return the exchange once new peers had time to answer; None if none are expected."""
         await self._network.wait_ready()
-        return self if self._table.known or self._network.local.port else None
+        # With an open peer port, a node that starts a moment later may still find this one.
+        if self._table.known or self._network.local.port:
+            return self
+        return None
 
     def _may_ask(self, record: FileRecord) -> bool:
         """Return whether a file is public and can be verified."""
-        return record.key == record.sha256 and self._rules.is_public(record)
+        if record.key != record.sha256:
+            # The index gives no SHA-256, so nothing would show that a peer has lied.
+            return False
+        # Not if its project is uploaded or routed, or the same bytes are known as a private file.
+        # Even the question would tell peers something about it.
+        return self._rules.is_public(record)
 
     def open(self, request: FileRequest) -> BlobReader:
         """Return the reader for one download; see `BlobSource`."""
         record = request.record
-        if not (request.shareable and self._may_ask(record)):
+        if not request.shareable:
+            # It is from another index than the node's own, such as one in `--extra-index-url`.
+            # Or a mirror wants upstream itself to prove that it has a file of the owner.
+            return _NotShared()
+        if not self._may_ask(record):
             return _NotShared()
         content = SharedContent(
             ContentKey(ContentKind.FILE, record.key),
@@ -133,9 +157,13 @@ class PeerExchange:
         return _PeerReader(self._network, follower, partial(self._end_file, content, follower))
 
     def _end_file(self, content: SharedContent, follower: Follower, size: int) -> None:
+        """Count a download that has ended. `size` bytes of the stored file are from peers."""
         self.contents.pop(content.id.path, None)
         delta = follower.delta_received
-        used = size if delta is None or not size else delta
+        # A delta yields the whole file from far fewer bytes, and only those were transferred.
+        used = size
+        if size and delta is not None:
+            used = delta
         wasted = max(0, follower.received - used)
         counts = {"peer_wasted": wasted, "hash_mismatches": follower.mismatches}
         if size and follower.source is not None:
@@ -155,14 +183,20 @@ class PeerExchange:
             self._table.exclude(claim[0], "it does not send what it offers", FALSE_CLAIM_PENALTY)
 
     async def stored_files(self, record: FileRecord) -> set[str]:
-        """Return the hashes of the files that peers claim to have of the project of a file."""
+        """Return the hashes of the files that peers claim to have of the project of a file.
+
+        During an outage, a page offers only these and the files that are stored here
+        (`cache/pages/available.py`).
+        """
         if await self.if_connected() is None or not self._may_ask(record):
             return set()
         listed, stored = await self._rules.listed_files(record.project)
+        # Peers answer with the starts of hashes, and only those on our own page count.
         by_prefix = {one[:PREFIX_LENGTH]: one for one in listed}
         peers = self._table.usable()
         if self._network.addresses.is_lan and not stored:
-            # The page would list only what peers claim, so a stranger could choose the release.
+            # The page would list only what peers claim, so a stranger could choose the release:
+            # an old one with a known vulnerability, say. Only nodes of the KOI network count.
             peers = [peer for peer in peers if peer.location.rid]
 
         async def ask(peer: Peer) -> set[str]:
@@ -198,12 +232,15 @@ class PeerExchange:
             return contextlib.nullcontext()
         page = self._page(project, verifier)
         timeouts = self._network.timeouts
+        # A changed page gets little time. Otherwise a stalling peer could make the node serve the
+        # stored page as in an outage, and so hide a new release.
         seconds = timeouts.peer_update if is_update else timeouts.peer_document
         return self._document(page, verifier, seconds)
 
     async def offer_page(self, project: str, version: PageVersion, *encodings: bytes) -> None:
         """Keep a page from upstream for peers, if they can verify it."""
         verifier = page_verifier(version, self._network.local.secret)
+        # An ETag may be the hash of the compressed page, as on PyPI, or of the plain one.
         for body in encodings:
             if verifier and await self._offer(self._page(project, verifier), verifier, body):
                 self._can_verify_pages = True
@@ -219,6 +256,7 @@ class PeerExchange:
     ) -> bytes | None:
         """Return a wheel's metadata file from a peer, or call `download` for all of them."""
         sha256 = record.metadata_sha256 or ""
+        # Without its hash on the page, a peer could add any dependency to the metadata.
         if not self._may_ask(record) or not is_sha256(sha256) or await self.if_connected() is None:
             return await download()
         verifier = DigestVerifier(ContentKind.METADATA, sha256)
@@ -230,6 +268,7 @@ class PeerExchange:
         async with self._document(document, verifier, seconds) as from_peer:
             if from_peer is not None:
                 return from_peer
+            # Inside the block, so that peers wait for this download and do not start their own.
             if (body := await download()) is not None:
                 await self._offer(document, verifier, body)
             return body
@@ -245,15 +284,18 @@ class PeerExchange:
     ) -> AsyncIterator[bytes | None]:
         """Yield a document from a peer, or None: then peers wait until the block ends."""
         if self.contents.setdefault(content.id.path, content) is not content:
+            # Another request has entered the same document, and decides what peers get.
             yield None
             return
         follower = Follower(self._network, content, Wanted(MAX_DOCUMENT_SIZE))
         try:
             body = None
+            # Documents from peers pass through the disk. If that fails, upstream's do not have to.
             with contextlib.suppress(DiskFull, HomeNotWritable, OSError):
                 body = await self._read_document(follower, content, verifier, seconds)
             yield body
         finally:
+            # Neither a peer nor the caller has brought it, so peers must stop waiting.
             if content.id.path not in self._document_sizes:
                 self._release(content.id.path)
 
@@ -265,12 +307,12 @@ class PeerExchange:
             async with asyncio.timeout(seconds):
                 while await follower.read(sink):
                     data = content.path.read_bytes() if sink.position else b""
-                    if (
-                        data
-                        and (body := await asyncio.to_thread(verifier.unpack, data)) is not None
-                    ):
-                        self._retain(content)
-                        return body
+                    if data:
+                        body = await asyncio.to_thread(verifier.unpack, data)
+                        if body is not None:
+                            self._retain(content)
+                            return body
+                    # It is empty or forged. Another peer may have the right one.
                     follower.reject()
                     await sink.discard()
         except TimeoutError:
@@ -286,7 +328,10 @@ class PeerExchange:
         if (data := await asyncio.to_thread(verifier.pack, body)) is None:
             return False
         content = self.contents.get(new.id.path, new)
-        if len(data) <= MAX_DOCUMENT_SIZE and (content is new or content.stage is Stage.FETCHING):
+        # An entry that waits for upstream is filled. Any other is complete, or is being written
+        # with the bytes of a peer.
+        is_unfilled = content is new or content.stage is Stage.FETCHING
+        if is_unfilled and len(data) <= MAX_DOCUMENT_SIZE:
             self.contents[content.id.path] = content
             try:
                 content.path.write_bytes(data)
@@ -297,6 +342,7 @@ class PeerExchange:
         return True
 
     def _retain(self, content: SharedContent) -> None:
+        """Offer a complete document to peers, and delete the oldest ones to make room."""
         content.stage, sizes = Stage.COMPLETE, self._document_sizes
         sizes[content.id.path] = content.available()
         while len(sizes) > MAX_DOCUMENTS or sum(sizes.values()) > MAX_FOLDER_SIZE:
@@ -311,6 +357,8 @@ class PeerExchange:
 
 
 class _PeerReader(BlobReader):
+    """All peers together, as one source of a download."""
+
     name = "peer"
     is_trusted = False
 
@@ -322,7 +370,12 @@ class _PeerReader(BlobReader):
         self._end = end
 
     async def read(self, sink: Sink, *, last_resort: bool) -> bool:
-        await (self._network.wait_for_all() if last_resort else self._network.wait_ready())
+        if last_resort:
+            # Upstream has failed, so it is worth greeting the silent peers again.
+            await self._network.wait_for_all()
+        else:
+            # A node that has just started for this install knows no peers yet.
+            await self._network.wait_ready()
         try:
             return await self._follower.read(sink, last_resort=last_resort)
         finally:

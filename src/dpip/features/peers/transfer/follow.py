@@ -1,7 +1,14 @@
 """Get one file or document from peers, while passing it on.
 
-A node follows one peer at a time (`rules.py`) and appends its pieces to a `Sink`. From a peer that
-has a recipe it tries a delta first (`deltas.py`). No claim of a peer is believed for long:
+A peer that knows the content is in one of three stages: it has all of it (COMPLETE), gets it from
+upstream (FETCHING), or gets it from another peer or still looks for one (FOLLOWING). For each file,
+all nodes agree on an order, which is also a tree (`rules.py`). A node follows the nearest of its
+ancestors that has or wants the file. If there is none, it asks all peers, and prefers them by
+stage; of those that only follow, it takes one that comes before it in the order. If there is none
+either, it is this node's turn to ask upstream, and the others follow it.
+
+A node follows one peer at a time and appends its pieces to a `Sink`. From a peer that has a recipe
+it tries a delta first (`deltas.py`). No claim of a peer is believed for long:
 
 - If a peer dies, its followers choose again. The one that is now first leaves the rest to the next
   source, which continues from the byte at which it stands.
@@ -50,18 +57,23 @@ log = logging.getLogger(__name__)
 MAX_SKIPPED = 6
 """Slow or lying peers after which a transfer gives up."""
 MAX_CHOICES = 40
+"""Times that one call of `Follower.read` chooses a peer, whatever the reasons."""
 MAX_SWITCHES = 3
+"""Skipped peers after which a slow one is no longer left just because another is further."""
 MAX_STALLS = 2
+"""Slow periods that are forgiven: to a chain of peers, or to a peer that sends almost nothing."""
 MAX_BROKEN_OFFERS = 10
 """Offers that peers withdraw, or fail to serve, after which a transfer gives up."""
 MAX_SAMPLE_DELAY = 10
 """Slow periods after which even the last node in the order takes a sample."""
 SLOW_PENALTY = 30.0
 LIE_PENALTY = 600.0
+"""Seconds for which all transfers leave a peer out, as is SLOW_PENALTY."""
 UNCHECKED_SIZE = 2**25
 """Bytes of a file of unknown size that are accepted before upstream is asked for the size."""
 READ_SIZE = 2**20
-_END = 2**59
+_BEYOND_THE_END = 2**59
+"""An offset at which a peer has no bytes, so that it only says how far it is."""
 UPSTREAM_ERRORS = (FileNotFound, UpstreamInvalid, UpstreamUnavailable)
 
 
@@ -91,15 +103,22 @@ class Follower:
         self._sink: Sink
         self._is_last_resort = self._has_overflowed = False
         self._skipped: set[Peer] = set()
+        """Peers that this transfer does not ask again, except as a last resort."""
         self._liars: set[Peer] = set()
+        """The skipped peers that are not even asked then."""
         self._senders: set[tuple[Peer, Stage]] = set()
+        """Who has sent the bytes in the sink, and what each claimed at the time."""
         self._suspect: Peer | None = None
+        """The peer that is to blame if the content is wrong, if that is certain."""
         self._deltas_tried: set[Peer] = set()
         self._leaves: list[Extent] | None = None
         self._verifier: LeafVerifier | None = None
-        self._kept = self._stalls = 0
+        self._written = 0
+        """The bytes in the sink that are from peers."""
+        self._stalls = 0
         self._broken_offers: Counter[Peer] = Counter()
         self._sample_rate: float | None = None
+        """The rate of the next source, which is measured once at most."""
         self.source: PeerHolding | None = None
         """The peer that is followed, or was followed last."""
         self.received = 0
@@ -108,6 +127,7 @@ class Follower:
         """Bytes over the network for the delta, if the file was rebuilt from one."""
         self.mismatches = 0
         self.reason = MissReason.ABSENT
+        """Why the content has not come from peers, if it has not. The last cause counts."""
 
     async def read(self, sink: Sink, *, last_resort: bool = False) -> bool:
         """Return True at the end of the content, False if this node has to ask the next source.
@@ -116,25 +136,41 @@ class Follower:
         """
         self._sink, self._suspect, self._is_last_resort = sink, None, last_resort
         if not sink.position:
+            # The caller may have dropped the bytes of an earlier call.
             self._forget_bytes()
         if last_resort:
+            # Slow peers get another chance, liars do not.
             self._skipped &= self._liars
         elif self._table.is_cut_off:
+            # Peers were found but none answers, as behind a firewall. So none will be asked.
             self.reason = MissReason.UNREACHABLE
-        self._content.stage, use_tree = Stage.FOLLOWING, not last_resort
+        self._content.stage = Stage.FOLLOWING
+        use_tree = not last_resort
         try:
             for _ in range(MAX_CHOICES):
                 if (source := await self._choose(use_tree=use_tree)) is None:
                     break
                 self.source = source
                 if await self._rebuild(source) or await self._follow(source):
-                    is_only = self._senders <= {(source.peer, Stage.COMPLETE)}
-                    self._suspect = source.peer if is_only and self._kept == sink.position else None
+                    self._suspect = source.peer if self._is_only_sender(source.peer) else None
                     return True
-                use_tree = not last_resort and source.peer not in self._candidates()
+                # Without a peer that is left out, the tree has another ancestor in its place. One
+                # that is still a candidate would only be chosen again, so then everybody is asked.
+                is_left_out = source.peer not in self._candidates()
+                use_tree = is_left_out and not last_resort
             return False
         finally:
+            # Tells this node's own followers that it has a source now, and waits for no peer.
             self._content.stage = Stage.FETCHING
+
+    def _is_only_sender(self, peer: Peer) -> bool:
+        """Return whether all bytes are from one peer, which claimed to have verified them.
+
+        Otherwise a wrong hash proves nothing against it: it may have passed on the lie of another,
+        or have continued a wrong beginning.
+        """
+        has_other_bytes = self._written != self._sink.position
+        return self._senders <= {(peer, Stage.COMPLETE)} and not has_other_bytes
 
     def reject(self) -> None:
         """Note that the content was wrong, and that the bytes from peers are dropped."""
@@ -144,10 +180,12 @@ class Follower:
         self._forget_bytes()
 
     def _forget_bytes(self) -> None:
-        self._kept, self.delta_received = 0, None
+        self._written, self.delta_received = 0, None
         self._senders.clear()
 
     def _candidates(self) -> list[Peer]:
+        """Return the peers that may be asked; none if this transfer has given up on peers."""
+        # A hostile machine can pose as many peers, so the limits are for all of them together.
         if max(len(self._skipped), self.mismatches) >= MAX_SKIPPED:
             return []
         if self._broken_offers.total() >= MAX_BROKEN_OFFERS:
@@ -155,24 +193,30 @@ class Follower:
         usable = self._table.usable(even_failed=self._is_last_resort)
         return [peer for peer in usable if peer not in self._skipped]
 
-    def _before(self) -> list[Peer]:
+    def _peers_before(self) -> list[Peer]:
+        """Return the candidates that come before this node in the order for the content."""
         return ranked_before(self._content.id.key, self._own_id, self._candidates())
 
     async def _choose(self, *, use_tree: bool) -> PeerHolding | None:
-        for peer in ancestors(self._before()) if use_tree else ():
-            if holding := await self._ask(peer):
-                return holding
+        """Return the peer to follow; None if it is this node's turn to ask upstream."""
+        if use_tree:
+            # The usual case when many nodes install at once: a request or two for each node.
+            for peer in ancestors(self._peers_before()):
+                if holding := await self._ask(peer):
+                    return holding
         self._content.askers.clear()
         holdings = await self._ask_all(self._candidates())
         if self._is_last_resort:
+            # Upstream has failed for this node, so it does not wait for others that depend on it.
             return next((one for one in holdings if one.stage is Stage.COMPLETE), None)
-        # A node that began after it had answered has asked us by now, or will see our decision.
+        # A peer may have said no, and begun to want the content a moment later. Then it has asked
+        # us by now, or will see our decision. Without this, both nodes would ask upstream.
         late = [
             PeerHolding(peer, Stage.FOLLOWING, 0)
             for peer in self._candidates()
             if peer.id in self._content.askers
         ]
-        return choose_source([*late, *holdings], self._before())
+        return choose_source([*late, *holdings], self._peers_before())
 
     async def _ask_all(self, peers: Iterable[Peer]) -> list[PeerHolding]:
         """Return the answers of peers, up to the first one that has everything."""
@@ -199,8 +243,16 @@ class Follower:
     async def _rebuild(self, source: PeerHolding) -> bool:
         """Write the file from a delta; return False if there is none, or it is not worth it."""
         peer, recipes, size = source.peer, self._wanted.recipes, source.available
-        is_offered = source.recipe and deltas.MIN_SIZE < size <= self._wanted.limit
-        if recipes is None or not is_offered or self._sink.position or peer in self._deltas_tried:
+        if recipes is None or not source.recipe:
+            # It is a document, or the peer keeps the file whole.
+            return False
+        if not deltas.MIN_SIZE < size <= self._wanted.limit:
+            # A small file is not worth the round trips, and one above the limit is a lie.
+            return False
+        if self._sink.position:
+            # A delta yields the whole file, so it cannot continue one that has begun.
+            return False
+        if peer in self._deltas_tried:
             return False
         self._deltas_tried.add(peer)
         request = partial(self._client.blocks, peer, self._content.id)
@@ -215,6 +267,7 @@ class Follower:
             return False
         finally:
             self.received += delta.received
+        # Not straight into the sink: if rebuilding fails, the whole file can still be requested.
         folder = self._content.path.parent
         with disk_errors(folder), tempfile.TemporaryFile(dir=folder) as file:
             if not await recipes.rebuild(recipe, size, cast("BinaryIO", file)):
@@ -223,11 +276,12 @@ class Follower:
             self._senders.add((peer, Stage.COMPLETE))
             self.delta_received = delta.received
             while data := await asyncio.to_thread(file.read, READ_SIZE):
-                self._kept += len(data)
+                self._written += len(data)
                 await self._sink.write(data)
         return True
 
     async def _fetch_delta(self, source: PeerHolding, delta: deltas.Delta, recipe: CID) -> bool:
+        """Fetch the missing blocks; return False if that is too slow, or not worth it."""
         meter = hedging.RateMeter(self._period, time.monotonic())
         fetching = asyncio.create_task(delta.fetch(recipe))
         try:
@@ -242,26 +296,33 @@ class Follower:
     async def _follow(self, source: PeerHolding) -> bool:
         """Read from a peer; return True at the end of the content, False to choose again."""
         peer = source.peer
+        # Its delta was too slow.
         if peer in self._skipped:
             return False
         await self._expect_leaves()
         meter = hedging.RateMeter(self._period, time.monotonic(), max(0, self._progress(source)))
-        is_before = peer in self._before()
+        is_before = peer in self._peers_before()
         while (holding := await self._read(source)) is not None:
             source = self.source = holding
             if source.stage is Stage.COMPLETE and self._position >= source.available:
                 return True
             if source.stage is Stage.FOLLOWING and not is_before:
+                # The peer has lost its own source, and comes after this node in the order. It may
+                # choose this node next, and then each would wait for the other.
                 break
             if await self._gives_up(source, meter, self._progress(source)):
                 return False
+        # Once may be honest: its download has failed, say. But a peer that offers everything and
+        # sends nothing would be chosen again and again.
         self._broken_offers[peer] += 1
         if self._broken_offers[peer] > 1:
             self._skip(peer, SLOW_PENALTY, "it does not send what it offers")
         return False
 
     async def _expect_leaves(self) -> None:
+        """Verify each leaf from here on, if a followed index gives the CID of the file."""
         if self._leaves is None and self._wanted.leaves is not None:
+            # They are looked up once. If that fails, the SHA-256 at the end has to do.
             self._leaves = []
             with contextlib.suppress(*UPSTREAM_ERRORS, TimeoutError):
                 async with asyncio.timeout(self._client.timeout):
@@ -275,32 +336,42 @@ class Follower:
 
     @property
     def _size(self) -> int:
+        """The size of the content, or 0 if it is unknown."""
         return self._wanted.limit if self._wanted.is_size_known else 0
 
-    def _only_waits(self, source: PeerHolding) -> bool:
+    def _awaits_verification(self, source: PeerHolding) -> bool:
+        """Return whether to take no bytes from a peer until it has verified all of them.
+
+        That is so after a wrong hash: only a peer that claims to have verified the content can be
+        blamed for the next one.
+        """
         return self.mismatches > 0 and source.stage is not Stage.COMPLETE
 
     def _progress(self, source: PeerHolding) -> int:
         """Return a number that grows by the bytes that arrive here, or at a peer we wait for."""
-        if self._only_waits(source) or source.available < self._position:
+        # Nothing arrives here either while the peer is catching up with what this node has.
+        if self._awaits_verification(source) or source.available < self._position:
             # Only a claim, so it must not be able to grow for long.
             return min(source.available, self._size or UNCHECKED_SIZE)
         return self._position
 
     async def _read(self, source: PeerHolding) -> PeerHolding | None:
+        """Request one piece; return how far the peer is, or None if it is no source any more."""
         await self._find_size()
         position = self._position
-        offset = _END if self._only_waits(source) else position
+        offset = _BEYOND_THE_END if self._awaits_verification(source) else position
         try:
             holding = await self._client.read(source.peer, self._content.id, offset, self._receive)
         except PeerFailed as error:
             self._unreachable(source.peer, error)
             if self._has_overflowed:
+                # It has sent more than the file has, so what it sent before is wrong too.
                 self._has_overflowed = False
                 self._forget_bytes()
                 await self._sink.discard()
             return None
         if holding is None and source.stage is Stage.COMPLETE:
+            # It offers the file from its catalog, but may have lost it. That needs no penalty.
             self._skipped.add(source.peer)
         if self._position == position:
             # An honest peer waits before it sends nothing; another one must not keep us busy.
@@ -308,6 +379,7 @@ class Follower:
         return holding
 
     async def _find_size(self) -> None:
+        """Ask upstream for a size that the page lacks, or a peer could fill `max_file_size`."""
         wanted = self._wanted
         if not wanted.is_size_known and self._sink.position > UNCHECKED_SIZE:
             wanted.is_size_known = True
@@ -322,21 +394,23 @@ class Follower:
             self._skip(peer, LIE_PENALTY, "too many bytes")
             self._has_overflowed = True
             raise PeerFailed(f"more than {self._wanted.limit} bytes")
-        if self._only_waits(source):
+        if self._awaits_verification(source):
             # Accepting them would let a liar blame its own source again and again.
             self._skip(peer, LIE_PENALTY, "unverified bytes")
             raise PeerFailed("unverified bytes were not requested")
         self._senders.add((peer, source.stage))
+        # The leaves before a wrong one are right, and are written in spite of the error.
         pieces: list[bytes] = []
         try:
             pieces += self._verifier.feed(data) if self._verifier else [data]
         except IpfsError as error:
             # A peer that does not know the CID cannot verify what it passes on.
-            self._skip(peer, LIE_PENALTY if source.stage is Stage.COMPLETE else 0, "wrong hash")
+            penalty = LIE_PENALTY if source.stage is Stage.COMPLETE else 0
+            self._skip(peer, penalty, "wrong hash")
             raise PeerFailed(str(error)) from None
         finally:
             if verified := b"".join(pieces):
-                self._kept += len(verified)
+                self._written += len(verified)
                 await self._sink.write(verified)
 
     async def _gives_up(self, source: PeerHolding, meter: hedging.RateMeter, progress: int) -> bool:
@@ -345,30 +419,44 @@ class Follower:
             return False
         # A peer that follows another may not be the cause: the next choice skips the chain.
         is_chain = source.stage is Stage.FOLLOWING and rate < hedging.MIN_RATE
-        self._stalls += is_chain
-        if is_chain and self._stalls <= MAX_STALLS:
-            return True
-        if not is_chain and not await self._is_too_slow(source, rate, meter.slow_periods):
+        if is_chain:
+            self._stalls += 1
+            if self._stalls <= MAX_STALLS:
+                return True
+        elif not await self._is_too_slow(source, rate, meter.slow_periods):
             return False
         self.reason = MissReason.SLOW
         self._skip(source.peer, SLOW_PENALTY, "too slow")
         return True
 
     async def _is_too_slow(self, source: PeerHolding, rate: float, periods: int) -> bool:
-        useless = hedging.USELESS_RATE if source.stage is Stage.COMPLETE else 0
-        if periods >= MAX_STALLS and rate <= useless:
+        """Return whether to leave a peer whose rate has been low for so many periods.
+
+        Low means below 0.5 MB/s, or over a minute for the file. That alone is no reason: a peer
+        that passes on a running download is as slow as upstream. So it is left for a peer that
+        is further, or if a sample from upstream comes three times as fast (`hedging.py`).
+        """
+        # A peer with the whole file has no excuse for a trickle. Any other must just keep moving.
+        useless_rate = hedging.USELESS_RATE if source.stage is Stage.COMPLETE else 0
+        if periods >= MAX_STALLS and rate <= useless_rate:
             return True
         if rate >= hedging.MIN_RATE and self._sample_rate is not None:
+            # It is low only for the size of the file, so other peers need not be asked.
             return hedging.is_too_slow(rate, self._sample_rate)
+
         others = await self._ask_all(set(self._candidates()) - {source.peer})
         best = choose_source(others, ())
         # If one peer after the other is slow, the cause is more likely this node's own network.
         may_switch = rate < hedging.MIN_RATE and len(self._skipped) < MAX_SWITCHES
         if may_switch and best is not None and best.available > self._progress(source):
             return True
+
+        if rate <= 0:
+            # Any sample would win against a pause. If it lasts, the first rule above applies.
+            return False
         # One node after the other, so that upstream does not get a request from each.
-        turn = len({one.peer for one in others}.intersection(self._before()))
-        if rate <= 0 or periods <= min(turn, MAX_SAMPLE_DELAY):
+        turn = len({one.peer for one in others}.intersection(self._peers_before()))
+        if periods <= min(turn, MAX_SAMPLE_DELAY):
             return False
         if self._sample_rate is None:
             self._sample_rate = await self._measure_next_source()
@@ -381,19 +469,21 @@ class Follower:
             async with asyncio.timeout(2 * self._client.timeout):
                 sample = await self._sink.sample(0, hedging.sample_size(self._size))
         except UpstreamInvalid:
-            # It does not support ranges.
+            # It does not support ranges, but it answers. So it is taken to be just fast enough.
             return hedging.MIN_RATE
         except (*UPSTREAM_ERRORS, TimeoutError):
             return 0.0
         return len(sample.data) / max(time.monotonic() - started, 1e-3) if sample else 0.0
 
     def _skip(self, peer: Peer, seconds: float, why: str) -> None:
+        """Leave a peer out of this transfer, and of all others for at least `seconds`."""
         self._skipped.add(peer)
         if seconds == LIE_PENALTY:
             self._liars.add(peer)
         self._table.exclude(peer, why, seconds)
 
     def _unreachable(self, peer: Peer, error: PeerFailed) -> None:
+        # `_receive` raises the same error for a liar, which it has skipped, and which did answer.
         if peer not in self._skipped:
             self.reason = MissReason.UNREACHABLE
             self._table.exclude(peer, error.message)
