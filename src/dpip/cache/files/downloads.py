@@ -54,6 +54,7 @@ STORING_THREADS = 16
 """Threads that wait for the disk or a bucket. A disk commits simultaneous syncs together."""
 MAX_INVALID_FILES = 1000
 MAX_FOLLOW_UP_DELAY = 5.0
+"""Longest time in seconds for which a follow-up waits for other downloads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,8 +67,14 @@ class _InvalidFile:
 
     def retry_in(self, now: float) -> float:
         """Return the seconds until upstream is asked again: at first 0, then 4, 16, 64 …"""
-        pause = min(MAX_RETRY_DELAY, 4.0 ** min(self.times - 1, 9)) if self.times > 1 else 0.0
-        return self.failed_at + pause - now if self.failed_at <= now else 0.0
+        if now < self.failed_at:
+            # The clock was set back, which must not make the pause longer.
+            return 0.0
+        pause = 0.0
+        if self.times > 1:
+            # One failure may be an accident, and the installer's own retry should get the file.
+            pause = min(MAX_RETRY_DELAY, 4.0 ** min(self.times - 1, 9))
+        return self.failed_at + pause - now
 
 
 class Downloader:
@@ -100,6 +107,7 @@ class Downloader:
         self._audience = audience
         self.editions = Editions(catalog)
         self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
+        """By `_download_id`, as is `_running`."""
         self._running: dict[str, PartialDownload] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._following_up: set[asyncio.Task[None]] = set()
@@ -119,8 +127,13 @@ class Downloader:
 
     def has_begun(self, record: FileRecord) -> bool:
         """Return whether clients may have the beginning of a file from a download."""
-        is_running = _download_id(record) in self._running
-        return is_running or self.editions.get(record.key) > 0 or self._part(record).exists()
+        if _download_id(record) in self._running:
+            return True
+        if self.editions.get(record.key) > 0:
+            # A download has failed after clients got bytes of it.
+            return True
+        # A download was interrupted, perhaps by the end of an earlier node.
+        return self._part(record).exists()
 
     def _part(self, record: FileRecord) -> Path:
         """Return where the bytes of an arriving file are collected, also after a restart."""
@@ -186,6 +199,7 @@ class Downloader:
             log.warning("fetching %s failed: %s", record.filename, error.message, extra=extra)
             download.finish(error)
         except asyncio.CancelledError:
+            # The node is stopping. Clients get an error after which installers try again.
             stopped = f"fetching {record.filename} was stopped"
             download.finish(UpstreamUnavailable(stopped, retry_after=0))
             raise
@@ -196,13 +210,17 @@ class Downloader:
 
     async def _follow_up(self, record: FileRecord) -> None:
         """Call the follow-ups. Running downloads go first, unless a page lacks the file's hash."""
+        # Follow-ups read the wheel or fetch attestations, and would slow down the install that
+        # is downloading the other files.
+        delay = MAX_FOLLOW_UP_DELAY if record.sha256 else 0
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(MAX_FOLLOW_UP_DELAY if record.sha256 else 0):
+            async with asyncio.timeout(delay):
                 await self._none_running.wait()
         for follow_up in self._follow_ups:
             await follow_up(record)
 
     async def _download(self, request: FileRequest, download: PartialDownload) -> StoredArchive:
+        """Store a file, and count which source has sent how much of it."""
         readers = [reader for source in self._sources if (reader := source.open(request))]
         transfer = FileTransfer(request, readers, download, self.editions, self._timeouts)
         stored, sizes = None, transfer.sizes
@@ -212,7 +230,8 @@ class Downloader:
             sizes[transfer.source] += stored.size - sizes.total()
         finally:
             for reader in readers:
-                await reader.close(None if stored is None else sizes[reader.name])
+                used = None if stored is None else sizes[reader.name]
+                await reader.close(used)
         reason = transfer.miss_reason
         self._traffic.count_download(sizes, reason, self._now())
         log.debug("%s: bytes by source: %s; %s", request.record.filename, dict(sizes), reason)
@@ -221,6 +240,7 @@ class Downloader:
     async def _transfer(
         self, record: FileRecord, download: PartialDownload, transfer: FileTransfer
     ) -> StoredArchive:
+        """Store a file; start again if it is wrong, as long as no client would notice."""
         download.resumed = self._part(record).exists()
         if record.sha256 is None and download.resumed:
             # Without a hash, nothing proves that the old part belongs to the same file.
@@ -230,11 +250,11 @@ class Downloader:
                 found = await transfer.run()
                 if not isinstance(found, StoredCopy):
                     return await self._store(record, found.sha256, found.cid, transfer.source)
+                # Another home has put the file into the shared bucket, so nothing was transferred.
                 await self._record(record, found.archive, found.cid, transfer.source)
             except UpstreamInvalid as error:
-                is_temporary = is_retryable(error) and _download_id(record) not in self._invalid
-                again = download.resumed or is_temporary
-                again = again and not download.has_readers and attempt < MAX_ATTEMPTS
+                # Decided first, because `_drop_part` forgets that the download was resumed.
+                again = attempt < MAX_ATTEMPTS and self._may_retry(record, download, error)
                 if not download.has_readers:
                     download.restart()
                 await self._drop_part(record, download)
@@ -245,6 +265,20 @@ class Downloader:
             else:
                 return found.archive
         raise AssertionError("the last try returns or raises")
+
+    def _may_retry(
+        self, record: FileRecord, download: PartialDownload, error: UpstreamInvalid
+    ) -> bool:
+        """Return whether a wrong file is downloaded again for the clients that wait for it."""
+        if download.has_readers:
+            # They have a beginning that may be wrong, so their responses have to fail.
+            return False
+        if download.resumed:
+            # The fault may be in the part that was on disk, and not upstream's.
+            return True
+        # A wrong hash may be a flipped bit, but a file above the size limit stays too large. One
+        # that was wrong for the last request too is probably wrong at its host.
+        return is_retryable(error) and _download_id(record) not in self._invalid
 
     async def _drop_part(self, record: FileRecord, download: PartialDownload) -> None:
         """Delete a partial file that is wrong or unused; clients may have received bytes of it."""
@@ -274,6 +308,7 @@ class Downloader:
         )
 
     async def _store(self, record: FileRecord, sha256: str, cid: str, origin: str) -> StoredArchive:
+        """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
         part = self._part(record)
         if record.sha256 is not None and sha256 != record.sha256:
             raise UpstreamInvalid(
@@ -282,11 +317,14 @@ class Downloader:
                 retry_after=0,
                 fault="wrong-hash",
             )
+        # Without a hash, the first download decides what everybody gets from now on. So at least
+        # the archive's own checksums must hold.
         if record.sha256 is None and not await asyncio.to_thread(is_sound, part):
             raise UpstreamInvalid(
                 f"{record.filename} is damaged, and the index gives no hash; it was not stored",
                 retry_after=0,
             )
+        # Some indexes give other hashes, as in a link that ends with `#md5=…`.
         if record.other_hashes and (name := await asyncio.to_thread(wrong_hash, part, record)):
             raise UpstreamInvalid(
                 f"{record.filename}: hash mismatch: its {name} differs from the index; the file was"
@@ -295,6 +333,7 @@ class Downloader:
                 fault="wrong-hash",
             )
         self._invalid.pop(_download_id(record), None)
+        # Before the file is in the store, where anybody could request it by its hash.
         if self._audience is not None:
             await self._audience.before_storing(record, sha256)
         with disk_errors(part):
@@ -306,6 +345,7 @@ class Downloader:
         """Move a verified file into the store. Clients do not wait for a slow upload."""
         part, download = self._part(record), self._running[_download_id(record)]
         loop, size = asyncio.get_running_loop(), part.stat().st_size
+        # If the store is a bucket, `put` is an upload, during which installers could time out.
         timer = loop.call_later(self._timeouts.storing, download.release, part, size)
         try:
             put = self._archives.put

@@ -1,4 +1,23 @@
-"""Archives and their metadata files for the server, downloaded if missing."""
+"""Archives and their metadata files for the server, downloaded if missing.
+
+A file is named by a key: its SHA-256, or `url-…` if its index gives none. `Files.open` takes an
+archive from the first of these places:
+
+1. The store, if the copy there has the right size.
+2. Its recipe and chunks, if maintenance has deleted the whole file.
+3. A download, which all clients share and which is stored (`downloads.py`).
+4. Its host, without storing it. A full disk or a failing bucket must not fail an install that would
+   work without dpip.
+
+The metadata of a wheel is harder, because there are two versions of it: the file that the index
+offers beside the wheel (PEP 658, the "sidecar"), and METADATA in the wheel. They should be equal,
+but need not be.
+
+- Clients of the node's own index get that of the wheel (`_own_metadata`). Until the wheel is here,
+  the sidecar stands in for it. Then the two are compared, and the wheel wins.
+- A tool behind the proxy has the page of the index itself, and gets the sidecar
+  (`_relayed_metadata`): pip compares it with the hash on that page, and uv locks what it says.
+"""
 
 from __future__ import annotations
 
@@ -91,19 +110,23 @@ class Files:
         self._rebuild_archive = rebuild_archive
         self._on_use = on_use
         self._requested: FileRecord | None = None
+        """Set by `for_file`, as are the next two."""
         self._must_download = self._relays_metadata = False
         self._store_paused_until = 0.0
         self._sizes: dict[str, int] = {}
+        """What the catalog says, by SHA-256."""
         self._unstored_sizes: LRUCache[str, int] = LRUCache(MAX_UNSTORED)
         """By URL."""
         self._verified: set[str] = set()
         """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
         self._metadata: dict[str, asyncio.Task[bytes]] = {}
+        """The running searches for metadata, by key."""
 
     def for_index(self, catalog: Catalog) -> Files:
         """Return the stored files of another index. Downloads need a login: see `for_file`."""
         files = copy.copy(self)
         files._catalog = catalog
+        # Metadata is stored for each index apart: what one says about a hash may be a lie.
         files._verified, files._metadata = set(), {}
         return files
 
@@ -128,6 +151,7 @@ class Files:
     def whole(self, key: str, filename: str) -> WholeFile | None:
         """Return a file if it is stored, and mark it as used."""
         found = self._find_stored(key, filename)
+        # Hashing a file for each request would be slow, but a truncated one shows by its size.
         if found is None or found.size != self._size(found):
             return None
         self._on_use(found.sha256)
@@ -142,7 +166,10 @@ class Files:
         found = self._archives.find(key, filename)
         if found is not None:
             return found
-        record = self._find(key, filename) if key.startswith("url-") else None
+        if not key.startswith("url-"):
+            return None
+        # The store is by hash. The catalog knows it if the file has been downloaded before.
+        record = self._find(key, filename)
         if record is None or record.sha256 is None:
             return None
         return self._archives.find(record.sha256, filename)
@@ -188,12 +215,14 @@ class Files:
     async def open(self, key: str, filename: str) -> WholeFile | ArrivingFile:
         """Return a file, downloading it if necessary; concurrent requests share one download."""
         if (whole := self.whole(key, filename)) is not None:
+            if whole.archive.path is not None:
+                return whole
+            # It is in a bucket. If the bucket has lost it, it is downloaded again.
             with contextlib.suppress(FileNotFoundError):
-                return (
-                    whole if whole.archive.path else await self._open_remote(key, filename, whole)
-                )
+                return await self._open_remote(key, filename, whole)
         record = self._record(key, filename)
         await self._drop_damaged(key, filename)
+        # The recorded size may have been the wrong one, and has been corrected.
         if (whole := self.whole(key, filename)) is not None:
             return whole
         if (made := await self._rebuild(record)) is not None:
@@ -204,15 +233,24 @@ class Files:
         try:
             stored = await download.wait_started()
         except (DiskFull, HomeNotWritable) as error:
+            # Files from peers pass through the disk, and an offline node must not ask upstream.
             if self._offline:
                 raise
             return await self._stream_unstored(record, error.message)
         if stored is None:
             return ArrivingFile(download.chunks(), download.size, key, download.edition)
+        # It has arrived within the first moment, as most small files do, and is verified.
         return self._edition(key, stored)
 
     async def unstored(self, key: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
-        """Return a file that only a download could bring, to read parts of it from its host."""
+        """Return a file that only a download could bring, to read parts of it from its host.
+
+        On an index without metadata files, uv and poetry read the metadata of each candidate with
+        HEAD and a few ranges. Most candidates are rejected, so downloading them would be a waste.
+
+        With `must_ask`, which is for HEAD, the host is asked even if the size is known: the answer
+        tells the tool whether it can request ranges. None means that the caller should use `open`.
+        """
         record = self._find(key, filename)
         if record is None or self._offline or not record.url.startswith(("http://", "https://")):
             return None
@@ -222,12 +260,15 @@ class Files:
         if await self._rebuild(record) is not None:
             return None
         host = fetcher_for(self._upstream, record)
-        size = None if must_ask else self._unstored_sizes.get(record.url, record.size)
+        size = None
+        if not must_ask:
+            size = self._unstored_sizes.get(record.url, record.size)
         if size is None:
             try:
                 # Not HEAD, for which signed links are not valid.
                 size = (await host.read_range(record.url, 0, 1)).size
             except UpstreamInvalid:
+                # The host sends no ranges. HEAD still gets the size, but no offer of ranges.
                 if not must_ask:
                     raise
                 size = record.size or await _announced_size(host, record.url)
@@ -243,6 +284,7 @@ class Files:
         async def read(start: int, length: int) -> bytes:
             sent = await fetcher_for(self._upstream, record).read_range(record.url, start, length)
             if (sent.offset, len(sent.data), sent.size) != (start, min(length, size - start), size):
+                # The file may have been replaced by one of another size.
                 self._unstored_sizes.pop(record.url, None)
                 raise UpstreamInvalid(f"{record.filename}: the index has sent another range")
             return sent.data
@@ -250,8 +292,10 @@ class Files:
         data = await read(offset, count)
 
         async def read_again(start: int, length: int) -> bytes:
-            is_at_hand = start >= offset
-            return data[start - offset :][:length] if is_at_hand else await read(start, length)
+            if start >= offset:
+                # The client's range reaches the end of the file, so it has these bytes too.
+                return data[start - offset :][:length]
+            return await read(start, length)
 
         # Whoever reads the end of a wheel is after its metadata, and will want that offline too.
         is_for_metadata = record.filename.endswith(".whl") and offset + count == size
@@ -268,13 +312,16 @@ class Files:
 
         Raises FileNotFoundError if the store has lost it.
         """
+        # After a failure the store is not tried first, or each file would wait for its time-out.
         is_paused = time.monotonic() < self._store_paused_until
         if not is_paused and await self._is_readable(whole.archive):
             return whole
         reason, record = "the object store is unavailable", self._find(key, filename)
+        # An uploaded package has no URL, and so no other source.
         if record is not None and "://" in record.url and not self._offline:
             with contextlib.suppress(FileNotFound, UpstreamUnavailable):
                 return await self._stream_unstored(record, reason)
+        # Upstream cannot help, so the store is tried after all: it may be back.
         if is_paused and await self._is_readable(whole.archive):
             return whole
         raise UpstreamUnavailable(
@@ -308,29 +355,43 @@ class Files:
         return await self._own_metadata(key, filename)
 
     async def _relayed_metadata(self, record: FileRecord) -> bytes:
-        """Return the metadata file of the index; in an outage, at least that of the wheel."""
+        """Return the metadata file of the index; in an outage, at least that of the wheel.
+
+        The wheel's own metadata may replace what is stored under its key, and the hash in
+        `record`. So a sidecar without a hash, or one that differs from the wheel, is also kept
+        under a second key.
+        """
         key, filename, expected = record.key, record.filename, record.metadata_sha256
+        sidecar_key = f"{key}.metadata"
+        # Whether `_own_metadata` is being read, is stored, or can be read from a stored wheel.
         has_own = bool(
             key in self._metadata or self._catalog.metadata(key) or self._find_stored(key, filename)
         )
-        # The wheel's own metadata may replace that under its key, and the hash in `record`. So a
-        # file without a hash, or one that differs from the wheel, is also kept apart.
-        apart = self._catalog.metadata(f"{key}.metadata")
-        if expected and has_own and apart is None:
+        stored_sidecar = self._catalog.metadata(sidecar_key)
+
+        # The usual case: the hash on the page shows that the two are the same.
+        if expected and has_own and stored_sidecar is None:
             with contextlib.suppress(NotAWheel):
-                if _is_of(body := await self._own_metadata(key, filename), expected):
+                body = await self._own_metadata(key, filename)
+                if _has_hash(body, expected):
                     return body
-        # Clients must not keep the following for ever.
+
+        # Clients must not keep the following for ever. This object is a copy for one request
+        # (`for_file`), so a new set changes only this response.
         self._verified = set()
-        if apart is not None and _is_of(apart, expected):
-            return apart
+        if stored_sidecar is not None and _has_hash(stored_sidecar, expected):
+            return stored_sidecar
+
+        # Without a hash, the index may have changed the file, so it is asked each time.
         sent = await self._sent_metadata(record)
-        if sent is not None and sent != apart and _is_metadata(sent, expected):
+        if sent is not None and sent != stored_sidecar and _is_metadata(sent, expected):
             if not has_own:
                 await self._store_metadata(key, sent)
             if has_own or not expected:
-                await self._store_metadata(f"{key}.metadata", sent)
-        return sent or apart or await self._own_metadata(key, filename)
+                await self._store_metadata(sidecar_key, sent)
+        # Even a wrong file is passed on, so that the tool says what it would say without dpip.
+        # The other two are for outages.
+        return sent or stored_sidecar or await self._own_metadata(key, filename)
 
     async def _sent_metadata(self, record: FileRecord) -> bytes | None:
         """Return the metadata file of a peer or the index, even a wrong one; None in an outage."""
@@ -342,14 +403,28 @@ class Files:
                 if not self._offline:
                     sent = await self._upstream.read(metadata_url(record.url), MAX_METADATA)
             except UpstreamUnavailable as error:
+                # A refused login is no outage. The tool must hear of it, and not get a stored copy.
                 if isinstance(error, AccessDenied):
                     raise
-            return sent if sent and _is_of(sent, record.metadata_sha256) else None
+            # What is returned here is offered to peers, so it must be the right file.
+            if sent and _has_hash(sent, record.metadata_sha256):
+                return sent
+            return None
 
-        is_own = record.index_url == OWN_INDEX
-        return await (self._share_metadata(record, download) if is_own else download()) or sent
+        verified = await self._from_peers_or(download, record)
+        return verified or sent
+
+    async def _from_peers_or(
+        self, download: Callable[[], Metadata], record: FileRecord
+    ) -> bytes | None:
+        """Return a metadata file from a peer, or else the result of `download`."""
+        if record.index_url != OWN_INDEX:
+            # As with archives, peers take no part in what comes from other indexes.
+            return await download()
+        return await self._share_metadata(record, download)
 
     async def _own_metadata(self, key: str, filename: str) -> bytes:
+        """Return the metadata of the wheel itself, or the sidecar until the wheel is stored."""
         stored = self._catalog.metadata(key)
         if stored is not None and not self._needs_verification(key, filename, stored):
             return stored
@@ -357,6 +432,7 @@ class Files:
         if task is None:
             task = self._metadata[key] = asyncio.create_task(self._find_metadata(key, filename))
             task.add_done_callback(lambda _: self._metadata.pop(key))
+        # A client that disconnects must not cancel the search for the others.
         return await asyncio.shield(task)
 
     def vouches(self, key: str) -> bool:
@@ -368,7 +444,7 @@ class Files:
         if key in self._verified:
             return False
         record = self._find(key, filename)
-        if record is not None and _is_of(stored, record.metadata_sha256):
+        if record is not None and _has_hash(stored, record.metadata_sha256):
             self._mark_verified(key)
             return False
         return self._find_stored(key, filename) is not None
@@ -381,15 +457,18 @@ class Files:
     async def check_metadata(self, record: FileRecord) -> None:
         """Compare the metadata and hash of a downloaded file with its page."""
         key = record.key
+        # The hash has just become known, and from now on the file can be requested by it.
         if record.sha256 is None and (found := self._find_stored(key, record.filename)) is not None:
             key = found.sha256
         if record.filename.endswith(".whl") and self._catalog.metadata(record.key) is not None:
             try:
+                # Now that the wheel is stored, this reads it, and corrects what differs.
                 await self.metadata(key, record.filename)
             except DpipError as error:
                 log.warning("metadata of %s: %s", record.filename, error.message)
 
     async def _rebuild(self, record: FileRecord) -> StoredArchive | None:
+        """Return an archive that is made from its recipe; None if it has to be downloaded."""
         if record.sha256 is None or self._must_download:
             return None
         try:
@@ -402,13 +481,18 @@ class Files:
                 extra={"fault": "damaged-file"},
             )
             return None
-        return found if found is not None and found.size == self._size(found) else None
+        if found is None or found.size != self._size(found):
+            return None
+        return found
 
     def _fetch(self, record: FileRecord) -> PartialDownload:
+        # Other indexes may be private, so peers and the bucket do not hear of their files.
         origin, is_own = fetcher_for(self._upstream, record), record.index_url == OWN_INDEX
         return self._downloader.fetch(record, origin=origin, shareable=is_own)
 
     def _find(self, key: str, filename: str) -> FileRecord | None:
+        # The relay has chosen this record among all that list the file, and its page may not be
+        # in the catalog yet: large pages are written after an install.
         requested = self._requested
         if requested is not None and requested[:2] == (key, filename):
             return requested
@@ -431,6 +515,7 @@ class Files:
     async def _withdraw_metadata(self, key: str, filename: str) -> None:
         """Stop offering a metadata file, because installers fail if a promised file is missing."""
         record = self._find(key, filename)
+        # With a hash, the promise is that of the index, or the metadata is withdrawn already.
         if record is None or record.metadata_sha256 is not None:
             return
         with contextlib.suppress(DiskFull, HomeNotWritable):
@@ -461,6 +546,11 @@ class Files:
     async def _read_metadata(
         self, key: str, filename: str, record: Callable[[], FileRecord]
     ) -> bytes:
+        """Return the metadata of a wheel, and store it.
+
+        `record` is called only if it is needed, because it raises for a stored wheel that no page
+        lists.
+        """
         whole = self.whole(key, filename)
         if whole is None:
             body = await self._fetch_metadata(record())
@@ -470,18 +560,23 @@ class Files:
         try:
             body = await asyncio.to_thread(read_wheel_metadata, filename, whole.archive)
         except FileUnreadable:
+            # If the wheel is in a bucket that is down, its index can stand in. The result is not
+            # compared with the wheel, and so does not count as verified.
             if whole.archive.path is not None or "://" not in record().url:
                 raise
             return stored or await self._fetch_metadata(record())
         except NotAWheel:
             # The page promises a metadata file, and installers fail if it is missing.
-            sidecar = stored or (await self._fetch_sidecar(record()) if record().sidecar else None)
+            sidecar = stored or None
+            if sidecar is None and record().sidecar:
+                sidecar = await self._fetch_sidecar(record())
             if sidecar is None:
                 raise
             body = sidecar
         if stored is None:
             await self._store_metadata(key, body)
         elif stored != body:
+            # Otherwise resolvers would go on choosing dependencies that the wheel does not have.
             log.warning("%s: the index serves other metadata than the wheel contains", filename)
             await asyncio.wrap_future(self._catalog.correct_metadata(record(), body))
         self._mark_verified(key)
@@ -497,14 +592,15 @@ class Files:
         """Try peers, the metadata file, range requests, and then the whole wheel."""
 
         async def download() -> bytes | None:
-            is_offered = record.sidecar and not self._offline
-            return await self._fetch_sidecar(record) if is_offered else None
+            if self._offline or not record.sidecar:
+                return None
+            return await self._fetch_sidecar(record)
 
-        is_own = record.index_url == OWN_INDEX
-        body = await (self._share_metadata(record, download) if is_own else download())
+        body = await self._from_peers_or(download, record)
         if body is not None:
             return body
         if self._offline:
+            # The wheel may still be rebuilt from chunks, or come from a peer.
             return await self._metadata_from_file(record)
         try:
             return await self._metadata_by_range(record)
@@ -515,6 +611,7 @@ class Files:
     async def _fetch_sidecar(self, record: FileRecord) -> bytes | None:
         """Return upstream's metadata file, or None if it is unavailable or wrong twice."""
         expected = record.metadata_sha256
+        # A file that was damaged on its way is usually right the second time.
         for _ in range(2):
             try:
                 body = await fetcher_for(self._upstream, record).read(
@@ -528,6 +625,7 @@ class Files:
 
     async def _metadata_by_range(self, record: FileRecord) -> bytes:
         upstream = fetcher_for(self._upstream, record)
+        # A zip archive has its directory at the end, and most wheels have METADATA near it.
         tail = await upstream.read_tail(record.url, TAIL)
         size = tail.size
         if size is None:
@@ -551,12 +649,15 @@ async def _announced_size(host: FileFetcher, url: str) -> int | None:
         return stream.size
 
 
-def _is_of(body: bytes, sha256: str | None) -> bool:
+def _has_hash(body: bytes, sha256: str | None) -> bool:
     return sha256 is not None and hashlib.sha256(body).hexdigest() == sha256.lower()
 
 
 def _is_metadata(body: bytes, sha256: str | None) -> bool:
-    return b"name:" in body.lower() if sha256 is None else _is_of(body, sha256)
+    if sha256 is not None:
+        return _has_hash(body, sha256)
+    # All metadata has the field Name, which an empty body or an error page hardly has.
+    return b"name:" in body.lower()
 
 
 async def stream_unstored(
@@ -569,6 +670,7 @@ async def stream_unstored(
     """
     opened: list[FileStream] = []
     chunks = _checked(upstream, record, editions, opened)
+    # Errors up to the first chunk are raised here, while they can still become a status.
     await anext(chunks)
     return ArrivingFile(chunks, opened[0].size, record.key, resumable=False)
 
@@ -576,14 +678,15 @@ async def stream_unstored(
 async def _checked(
     upstream: FileFetcher, record: FileRecord, editions: Editions, opened: list[FileStream]
 ) -> AsyncGenerator[bytes, None]:
-    digest, pending, is_unverified = hashlib.sha256(), b"", False
+    """Yield a file one chunk behind upstream, and the last chunk only if the hash is right."""
+    digest, pending, has_sent_unverified = hashlib.sha256(), b"", False
     try:
         async with upstream.open_file(record.url) as stream:
             opened.append(stream)
             async for chunk in stream.chunks:
                 # The first yield is empty, and tells `stream_unstored` that upstream responds. An
                 # empty file has no end to hold back, so it must be refused before.
-                is_unverified = is_unverified or bool(pending)
+                has_sent_unverified = has_sent_unverified or bool(pending)
                 yield pending
                 digest.update(chunk)
                 pending = chunk
@@ -592,8 +695,9 @@ async def _checked(
                     f"{record.filename} is empty, or its SHA-256 differs from the index",
                     retry_after=0,
                 )
-            is_unverified = False
+            has_sent_unverified = False
             yield pending
     finally:
-        if is_unverified:
+        # Also if the client has gone: it may come back for the rest once the file is stored.
+        if has_sent_unverified:
             await editions.increment(record.key)

@@ -4,6 +4,14 @@ The downloader appends to the file and calls `advance`. Each client has its own 
 slow one delays nobody and a late one misses nothing. The last byte is held back until the hash is
 verified, so that no client gets a complete wrong file. Clients get their first bytes after a short
 delay: a file that is complete by then is verified before, and can be downloaded again unnoticed.
+
+The bytes of a growing file, and when clients get them:
+
+    | trusted: at once, but for the last one | from the first untrusted byte on: after the hash |
+    0                                        written
+
+`PartialDownload` is the side of the clients, `PartWriter` that of the sources. `Editions` keeps
+clients from resuming a file whose beginning was wrong.
 """
 
 from __future__ import annotations
@@ -60,12 +68,16 @@ class PartialDownload:
         """Whether clients may have bytes of the file, so that it cannot be restarted unnoticed."""
         self._started = 0.0
         self._is_released = False
+        """Whether the file is verified, although it is not stored yet; see `release`."""
         self._part: Path | None = None
         self._outcome: StoredArchive | DpipError | None = None
+        """None while the download runs."""
         self._changed = asyncio.Event()
+        """Set at the next change; see `_wake`."""
 
     def start(self, part: Path, size: int | None) -> None:
         """Set the path and the total size; called when upstream starts to send."""
+        # Each source and each resumed connection calls this, but the delay counts from the first.
         if self._part is None:
             self._started = asyncio.get_running_loop().time()
         self._part, self.size = part, size
@@ -110,8 +122,7 @@ class PartialDownload:
         """Wait until clients may read (None) or the download has ended; raises its error."""
         while self._outcome is None:
             changed, wait = self._changed, None
-            # An empty file has no last byte that could be held back.
-            if self._part is not None and self.check_delay < inf and self.size != 0:
+            if self._may_be_read_unverified():
                 wait = self._started + self.check_delay - asyncio.get_running_loop().time()
                 if wait <= 0:
                     self.has_readers = True
@@ -122,6 +133,16 @@ class PartialDownload:
         if isinstance(self._outcome, DpipError):
             raise self._outcome
         return self._outcome
+
+    def _may_be_read_unverified(self) -> bool:
+        """Return whether clients get bytes after `check_delay`, without waiting for the hash."""
+        if self._part is None:
+            # No trusted source has begun to send, so the answer may still be an error.
+            return False
+        if self.size == 0:
+            # An empty file has no last byte that could be held back.
+            return False
+        return self.check_delay < inf
 
     async def wait_finished(self) -> StoredArchive:
         """Wait for the verified file; raises the error of the download."""
@@ -136,8 +157,11 @@ class PartialDownload:
         position, file = 0, None
         with contextlib.ExitStack() as opened:
             while not isinstance(self._outcome, DpipError):
-                changed, is_verified = self._changed, self._is_released or self._outcome is not None
-                readable = self.written - (0 if is_verified else 1)
+                changed = self._changed
+                is_verified = self._is_released or self._outcome is not None
+                # Any byte may turn out to be the last one: not all hosts state the size.
+                held_back = 0 if is_verified else 1
+                readable = self.written - held_back
                 if position < readable:
                     # Not earlier: a file without trusted bytes may be replaced by another.
                     file = file or opened.enter_context(await self._open())
@@ -146,9 +170,12 @@ class PartialDownload:
                         raise FileUnreadable("the file was replaced during the download")
                 elif is_verified:
                     return
-                elif not (chunk := self.preview[position - self._preview_offset :]):
-                    await changed.wait()
-                    continue
+                else:
+                    # This client has all trusted bytes. While a peer sends, there may be a preview.
+                    chunk = self.preview[position - self._preview_offset :]
+                    if not chunk:
+                        await changed.wait()
+                        continue
                 position += len(chunk)
                 yield chunk
             raise self._outcome
@@ -162,7 +189,7 @@ class PartialDownload:
             try:
                 if outcome is not None:
                     return outcome.open()
-                assert self._part is not None, "chunks() before begun()"
+                assert self._part is not None, "chunks() before wait_started()"
                 return open_shared(self._part)
             except FileNotFoundError:
                 if outcome is not None:
@@ -174,6 +201,8 @@ class PartialDownload:
             await changed.wait()
 
     def _wake(self) -> None:
+        # Each change gets an event of its own, so that none has to be cleared. A client takes the
+        # event before it looks at the state, and so cannot miss a change in between.
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
@@ -225,6 +254,7 @@ MAX_BUFFERED = 2**19
 """Bytes of a download that wait for the disk. A tool may start fifty downloads at once."""
 READ_SIZE = 2**20
 _SUM = struct.Struct("<II")
+"""The length and the CRC-32 of one batch."""
 
 
 class PartState(enum.Enum):
@@ -249,9 +279,10 @@ class PartWriter:
         self._waiting: list[bytes] = []
         self._waiting_size = 0
         self._flush: asyncio.Task[None] | None = None
+        """The task that writes `_waiting` to disk. It ends when nothing is waiting."""
         self._has_room = asyncio.Event()
         self._written = 0
-        self._trusted: int | None = None
+        self._first_untrusted: int | None = None
         """The offset of the first untrusted byte."""
         self.received = 0
         """Bytes received, including those of earlier downloads; valid after a cancelled `write`."""
@@ -261,12 +292,15 @@ class PartWriter:
     @property
     def has_untrusted(self) -> bool:
         """Whether the file has bytes of an untrusted source."""
-        return self._trusted is not None
+        return self._first_untrusted is not None
 
     async def resume(self) -> None:
         """Verify and hash the data of an earlier download."""
-        is_new = not (self._file.tell() or self._checksums.tell())
-        size = 0 if is_new else await asyncio.to_thread(self._check)
+        size = 0
+        # The files are open for appending, so the position is their size. Most are new, and
+        # need no thread.
+        if self._file.tell() or self._checksums.tell():
+            size = await asyncio.to_thread(self._check)
         for offset in range(0, size, READ_SIZE):
             data = read_at(self._file.fileno(), READ_SIZE, offset)
             await asyncio.to_thread(self._hash, data)
@@ -276,35 +310,39 @@ class PartWriter:
     def _check(self) -> int:
         """Cut off damaged data; return the remaining size."""
         part, sums = self._file.fileno(), self._checksums.fileno()
-        size, noted = os.fstat(part).st_size, read_at(sums, os.fstat(sums).st_size, 0)
-        if not noted:
+        size = os.fstat(part).st_size
+        checksums = read_at(sums, os.fstat(sums).st_size, 0)
+        if not checksums:
+            # The node was killed after `finish`, say, or while it wrote only untrusted bytes.
             self.found = PartState.UNKNOWN if size else PartState.NOTHING
             return size
-        # Clients only get bytes whose checksum is written, so the rest can be cut off.
-        notes = len(noted) // _SUM.size
-        right = count = 0
-        for length, checksum in _SUM.iter_unpack(noted[: notes * _SUM.size]):
-            data = read_at(part, length, right)
+        # Clients only get bytes whose checksum is written, so the rest can be cut off. That is no
+        # damage, and neither is half a checksum at the end.
+        batches = len(checksums) // _SUM.size
+        intact_size = intact_batches = 0
+        for length, checksum in _SUM.iter_unpack(checksums[: batches * _SUM.size]):
+            data = read_at(part, length, intact_size)
             if len(data) != length or zlib.crc32(data) != checksum:
                 break
-            right, count = right + length, count + 1
-        self.found = PartState.INTACT if count == notes else PartState.DAMAGED
-        os.ftruncate(part, right)
-        os.ftruncate(sums, count * _SUM.size)
-        return right
+            intact_size += length
+            intact_batches += 1
+        self.found = PartState.INTACT if intact_batches == batches else PartState.DAMAGED
+        os.ftruncate(part, intact_size)
+        os.ftruncate(sums, intact_batches * _SUM.size)
+        return intact_size
 
     async def write(self, data: bytes, *, is_trusted: bool = True) -> None:
         """Add received data; waits only if too much is buffered.
 
         Raises DiskFull or HomeNotWritable, possibly for data of an earlier call.
         """
-        if not is_trusted and self._trusted is None:
-            self._trusted = self.received
+        if not is_trusted and self._first_untrusted is None:
+            self._first_untrusted = self.received
         self._waiting.append(data)
         self._waiting_size += len(data)
         self.received += len(data)
         if self._flush is not None and self._flush.done():
-            self._flush.result()
+            self._flush.result()  # raises if an earlier batch could not be written
             self._flush = None
         self._flush = self._flush or asyncio.create_task(self._write_waiting())
         if self._waiting_size >= MAX_BUFFERED:
@@ -331,13 +369,15 @@ class PartWriter:
         """Close the files. Of an unfinished download, the trusted part is kept."""
         if self._flush is not None:
             await asyncio.wait([self._flush])
+            # Retrieved, or asyncio would log it. The download has ended anyway.
             self._flush.exception()
+        # `finish` has closed it, and the complete file must stay as it is.
         if self._file.closed:
             return
         with contextlib.suppress(OSError):
             with self._file, self._checksums:
-                if self._trusted is not None:
-                    self._file.truncate(self._trusted_of(self._written))
+                if self._first_untrusted is not None:
+                    self._file.truncate(self._trusted_part(self._written))
                 is_empty = not self._file.seek(0, os.SEEK_END)
             if is_empty:
                 delete_part(self._path)
@@ -350,15 +390,17 @@ class PartWriter:
                 self._has_room.set()
                 await self._write_and_hash(data)
         finally:
+            # Also after an error, or `write` would wait for ever.
             self._has_room.set()
 
     async def _write_and_hash(self, data: bytes) -> None:
         await asyncio.to_thread(self._append_and_hash, data)
         self._written += len(data)
-        self._advanced(self._trusted_of(self._written))
+        self._advanced(self._trusted_part(self._written))
 
-    def _trusted_of(self, size: int) -> int:
-        return size if self._trusted is None else min(size, self._trusted)
+    def _trusted_part(self, size: int) -> int:
+        """Return how many of the first `size` bytes come before the first untrusted one."""
+        return size if self._first_untrusted is None else min(size, self._first_untrusted)
 
     def _append_and_hash(self, data: bytes) -> None:
         self._append(data)
@@ -371,8 +413,11 @@ class PartWriter:
 
     def _append(self, data: bytes) -> None:
         view = memoryview(data)
-        trusted = view[: max(0, self._trusted_of(self._written + len(data)) - self._written)]
+        # The untrusted bytes may begin before this batch, in it, or not at all.
+        trusted_end = self._trusted_part(self._written + len(data))
+        trusted = view[: max(0, trusted_end - self._written)]
         with disk_errors(self._path):
+            # The file has no buffer, so one call may write only a part.
             while view:
                 view = view[self._file.write(view) :]
             if trusted:
