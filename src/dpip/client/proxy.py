@@ -153,12 +153,14 @@ class Proxy:
         self._expects_tools = expects_tools
         self._context = server_context(certificate)
         self._password = secrets.token_urlsafe(24)
-        self._free = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        self._free_slots = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        """The connections that may still be accepted."""
         self._timeouts = Timeouts.from_environment()
-        self._unproved: dict[socket.socket, None] = {}
+        self._unauthenticated: dict[socket.socket, None] = {}
         """Clients that have not sent the password yet, the oldest first."""
         self._accepted: set[Origin] = set()
-        self._left: set[Origin] = set()
+        """Hosts for which a tool has sent a request over TLS, and so trusts the certificate."""
+        self._abandoned: set[Origin] = set()
         """Hosts for which a tool has ended a TLS connection without a request."""
         self._closed = threading.Event()
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
@@ -184,15 +186,18 @@ class Proxy:
     def leave_to_tools(self, place: Origin) -> bool:
         """Make the next connections to a host tunnels; return whether that is allowed."""
         if self._has_rules:
+            # A blocked release would pass through a tunnel. The command fails, and dpip says why.
             self.report.refused.add(place[1])
-        else:
-            self.indexes.discard(place)
-        return not self._has_rules
+            return False
+        self.indexes.discard(place)
+        return True
 
     def guards(self, place: Origin) -> bool:
         """Return whether package tools reach a host through the node."""
+        if place in self.indexes:
+            return True
         others = self._other_hosts
-        return place in self.indexes or (others is not None and place not in others.exempt)
+        return others is not None and place not in others.exempt
 
     def is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
         """Return whether a request comes from a Python package tool."""
@@ -205,11 +210,16 @@ class Proxy:
         # Python's HTTP clients send no User-Agent with a CONNECT.
         if commands := list(client_commands(client.getpeername(), client.getsockname(), self.url)):
             return any(map(package_tool, commands))
+        # The process cannot be found, as on a system without a list of processes. A client that has
+        # named itself, such as curl, is still known to be no package tool.
         return self._expects_tools and not agent
 
     def note_page(self, url: str) -> None:
         """Note that a tool uses the index which has sent it the page at `url`."""
-        index = index_root(url.partition("?")[0].removesuffix("/").rpartition("/")[0])
+        # From https://host/simple/flask/ to https://host/simple. A script may name an index that
+        # dpip has not found, and the node takes claims about files only from those in use.
+        parent = url.partition("?")[0].removesuffix("/").rpartition("/")[0]
+        index = index_root(parent)
         if index and len(self.asked) < MAX_ASKED:
             self.asked.add(index)
 
@@ -225,27 +235,30 @@ class Proxy:
     def _accept(self) -> None:
         while self._take_slot() and not self._closed.is_set():
             try:
+                # Until its thread runs, the client is closed here if anything fails.
                 with contextlib.ExitStack() as unserved:
                     client = unserved.enter_context(self._listener.accept()[0])
                     # Not earlier: the tool would inherit the limit.
                     allow_open_files(3 * MAX_CONNECTIONS)
-                    self._unproved[client] = None
-                    unserved.callback(self._unproved.pop, client, None)
+                    self._unauthenticated[client] = None
+                    unserved.callback(self._unauthenticated.pop, client, None)
                     threading.Thread(target=self._serve, args=(client,), daemon=True).start()
                     unserved.pop_all()
             except (OSError, RuntimeError):
-                self._free.release()
+                # No descriptor or no thread is left. That may pass, so the proxy goes on.
+                self._free_slots.release()
                 self._closed.wait(ACCEPT_PAUSE)
 
     def _take_slot(self) -> bool:
         """Wait for room for a connection. Clients without the password cannot keep it."""
-        if self._free.acquire(blocking=False):
+        if self._free_slots.acquire(blocking=False):
             return True
+        # Another user could open connections and send nothing, so the oldest such one is ended.
         # The newest may be a tool whose request is on its way.
-        waiting = list(self._unproved)
+        waiting = list(self._unauthenticated)
         if len(waiting) > 1:
             interrupt(waiting[0])
-        return self._free.acquire()
+        return self._free_slots.acquire()
 
     def _serve(self, client: socket.socket) -> None:
         try:
@@ -254,21 +267,24 @@ class Proxy:
                     client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     request = ProxiedRequest.read(client, self._timeouts.proxy_request)
                 finally:
-                    del self._unproved[client]
+                    del self._unauthenticated[client]
                 if request:
                     self._serve_first(client, request)
         finally:
-            self._free.release()
+            self._free_slots.release()
 
     def _serve_first(self, client: socket.socket, request: ProxiedRequest) -> None:
+        """Serve a connection in the way that its first request calls for."""
         if not self._admits(client, request):
             challenge = 'Proxy-Authenticate: Basic realm="dpip"'
             client.sendall(own_response(407, "the proxy of dpip wants a password", challenge))
-        elif request.method != "CONNECT":
+            return
+        if request.method != "CONNECT":
+            # Plain HTTP, as in `GET http://host/simple/flask/`. Each request may name another host.
             _Requests(self, client, None).serve(request)
-        elif context := self._context_for(
-            client, place := origin(f"https://{request.target}"), request
-        ):
+            return
+        place = origin(f"https://{request.target}")
+        if context := self._context_for(client, place, request):
             self._serve_index(client, place, context)
         else:
             self._serve_tunnel(client, place, request)
@@ -277,24 +293,32 @@ class Proxy:
         expected = basic(USER, self._password).encode()
         if not hmac.compare_digest(request.header(b"proxy-authorization"), expected):
             return False
-        return not (self._checks_user and is_other_user(client.getpeername(), client.getsockname()))
+        if not self._checks_user:
+            return True
+        # pip repeats its setting `proxy` on the command lines of builds, where all users see it.
+        return not is_other_user(client.getpeername(), client.getsockname())
 
     def _context_for(
         self, client: socket.socket, place: Origin, request: ProxiedRequest
     ) -> ssl.SSLContext | None:
         """Return the context with which TLS for a host ends here; None for a tunnel."""
+        # A company may have its npm registry on the host of its index, so both must hold.
         if not (self.guards(place) and self.is_tool(client, request)):
             return None
         if self._other_hosts and place not in self.indexes:
+            # The command's certificate names only the hosts that were known at its start.
             return self._other_hosts.certificates.context(place[1])
         return self._context
 
     def _serve_index(self, client: socket.socket, place: Origin, context: ssl.SSLContext) -> None:
+        """Answer in place of a host, with a certificate of the proxy's own."""
         client.sendall(CONNECTED)
         with context.wrap_socket(client, True, do_handshake_on_connect=False) as secure:
             try:
                 secure.do_handshake()
             except ssl.SSLError as error:
+                # The tool itself has ended the handshake, as with TLSV1_ALERT_UNKNOWN_CA. It has
+                # certificates of its own, as poetry has with `certificates.NAME.cert`.
                 if "ALERT" in str(error.reason):
                     self._note_rejection(place)
                 raise
@@ -312,10 +336,11 @@ class Proxy:
         """
         if has_request:
             self._accepted.add(place)
-        elif place in self._left and not self._accepted:
+        elif place in self._abandoned and not self._accepted:
+            # For the second time, and no connection to any host has ever been used.
             self._note_rejection(place)
         else:
-            self._left.add(place)
+            self._abandoned.add(place)
 
     def _note_rejection(self, place: Origin) -> None:
         self.report.rejected.add(place[1])
@@ -328,6 +353,7 @@ class Proxy:
             client.sendall(own_response(502, f"cannot connect to {place[1]}: {error}"))
             return
         with host:
+            # The user is told which hosts were not cached, but nobody expects that of a clone.
             if not _is_git(request):
                 self.report.unseen.add(place[1])
             client.sendall(CONNECTED)
@@ -346,10 +372,11 @@ class _Requests:
         self._proxy = proxy
         self._client = client
         self._place = place
+        # With a `place`, TLS has ended here, which it does only for package tools.
         self._is_tool = True if place else None
         """None until it matters, because it takes a search of all processes."""
         self._server: socket.socket | None = None
-        self._server_key: tuple[Origin, ConnectionSettings] | None = None
+        self._server_host: tuple[Origin, ConnectionSettings] | None = None
         """Where `_server` leads, and how; None is the node."""
 
     def serve(self, request: ProxiedRequest | None) -> None:
@@ -365,23 +392,26 @@ class _Requests:
     def _answer(self, request: ProxiedRequest) -> bool:
         """Answer one request; return whether another one may follow."""
         proxy = self._proxy
-        place, path = (self._place, request.target) if self._place else _split(request.target)
+        if self._place:
+            place, path = self._place, request.target
+        else:
+            place, path = _split(request.target)
+        # pip and uv can have different proxies and certificates, even within one command.
         settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
+
         is_index = self._is_for_node(place, request)
+        # The node only reads. An upload, as by `uv publish`, goes to the host itself.
         if is_index and request.only_reads:
             response = self._ask(None, _for_node(proxy, place, path, request, settings))
             if not (response.status or response.data):
-                # The node was killed before it could answer.
+                # The node was killed before it could answer. Connecting again starts a new one.
                 response = self._ask(None, _for_node(proxy, place, path, request, settings))
             if response.status != PASS_THROUGH:
-                _note(proxy.report, place, response)
-                name = unquote(path.partition("?")[0].rpartition("/")[2])
-                if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
-                    proxy.report.archives.add(name)
-                elif not name and response.status in {200, 304}:
-                    proxy.note_page(_url(place) + path)
+                self._note_answer_of_node(place, path, request, response)
                 return self._relay(request, response.data)
+            # The rest of the node's response is not read, so the connection cannot be used again.
             self._close()
+
         if proxy.node.is_own_command and request.header(b"cache-control") == ONLY_CACHED.encode():
             # With --offline, no host may be asked.
             self._client.sendall(own_response(504, "not stored"))
@@ -390,15 +420,34 @@ class _Requests:
         try:
             response = self._ask((place, settings), sent, only_reads=request.only_reads)
         except ssl.SSLCertVerificationError:
+            # The tool may trust the host by a setting that dpip has not found. A redirect to the
+            # same URL makes it connect again, and this time it gets a tunnel.
             if not proxy.leave_to_tools(place):
                 raise
             self._client.sendall(
                 own_response(307, "connect again", f"Location: {_url(place)}{path}")
             )
             return False
+        # Only content is worth telling the user about: nobody expects a 404 to be cached.
         if request.method == "GET" and response.status in {200, 206} and not _is_git(request):
-            (proxy.report.passed_through if is_index else proxy.report.unseen).add(place[1])
+            if is_index:
+                proxy.report.passed_through.add(place[1])
+            else:
+                proxy.report.unseen.add(place[1])
         return self._relay(request, response.data)
+
+    def _note_answer_of_node(
+        self, place: Origin, path: str, request: ProxiedRequest, response: ResponseStart
+    ) -> None:
+        """Note which archives and indexes the command uses, and what the user must be told."""
+        proxy = self._proxy
+        _note(proxy.report, place, response)
+        name = unquote(path.partition("?")[0].rpartition("/")[2])
+        if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
+            proxy.report.archives.add(name)
+        elif not name and response.status in {200, 304}:
+            # The path ends with a slash, as that of a project's page does.
+            proxy.note_page(_url(place) + path)
 
     def _is_for_node(self, place: Origin, request: ProxiedRequest) -> bool:
         proxy = self._proxy
@@ -413,32 +462,46 @@ class _Requests:
 
     def _ask(
         self,
-        key: tuple[Origin, ConnectionSettings] | None,
+        host: tuple[Origin, ConnectionSettings] | None,
         request: bytes,
         *,
         only_reads: bool = True,
     ) -> ResponseStart:
-        """Send a request. If it `only_reads`, wait for the beginning of the response."""
-        if self._server is not None and self._server_key == key and only_reads:
-            # The server may have closed an idle connection.
+        """Send a request to a host, or with None to the node.
+
+        If it `only_reads`, wait for the beginning of the response. Otherwise the result is empty:
+        the client may still have to send the body of an upload, which `_relay` passes on.
+        """
+        # The server may have closed an idle connection. So it is used again only for a request
+        # that can be repeated on a new one.
+        if self._server is not None and self._server_host == host and only_reads:
             with contextlib.suppress(OSError):
                 self._server.sendall(request)
                 if (response := ResponseStart.read(self._receive)).data:
                     return response
         self._close()
-        if key and key[0] != origin(self._proxy.node.url):
-            self._server = _connect(*key)
-        elif (found := self._proxy.connect_to_node()) is not None:
-            self._server = found
-        elif key:
-            raise ConnectionRefusedError("the node does not run")
+
+        if host and host[0] != origin(self._proxy.node.url):
+            self._server = _connect(*host)
         else:
+            # Also if the tool names the node as its host: whoever listens on that port must
+            # prove to be the node.
+            self._server = self._proxy.connect_to_node()
+        if self._server is None:
+            if host:
+                raise ConnectionRefusedError("the node does not run")
+            # The command goes on without a node, as if the node had left the request to the host.
             return ResponseStart(PASS_THROUGH, {}, b"")
-        self._server_key = key
-        with contextlib.suppress(*([] if key else [ConnectionError])):
+        self._server_host = host
+
+        try:
             self._server.sendall(request)
             if only_reads:
                 return ResponseStart.read(self._receive)
+        except ConnectionError:
+            # After an empty response of the node, `_answer` asks once more.
+            if host:
+                raise
         return ResponseStart(0, {}, b"")
 
     def _receive(self) -> bytes:
@@ -455,17 +518,23 @@ class _Requests:
         # An error must not add anything to a response that has begun.
         with contextlib.suppress(OSError):
             if not piece and request.only_reads:
+                # The server has closed the connection without a response, so the proxy does too.
                 return False
             client.sendall(piece)
             while True:
                 if server in _wait(client, server):
+                    # During an upload the proxy must not wait for the server, which waits for
+                    # the rest of the body. With TLS 1.3, it sends session tickets meanwhile.
                     received = server.recv(PIECE) if request.is_complete else _available(server)
                     if received == b"":
                         return False
                     client.sendall(received or b"")
                 elif request.is_complete:
+                    # The client sends its next request, or leaves. So it has the whole response.
                     return True
                 elif sent := client.recv(PIECE):
+                    # More of an upload. Its end must be found, or the next request would reach
+                    # this server too, with the password of the proxy.
                     request.note_body(sent)
                     server.sendall(sent)
                 else:
@@ -513,6 +582,8 @@ def _for_node(
     # The node has another name and other passwords than the index.
     added = {"host": urlsplit(node.url).netloc, "authorization": f"Bearer {node.token}"}
     if place != origin(node.url):
+        # As in /upstream/index.example/simple/flask/. What the node needs to ask that host as the
+        # tool would have done travels in headers.
         path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
@@ -531,6 +602,7 @@ def _for_node(
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):
             added[INDEX_AUTHORIZATION] = login.decode("latin-1")
+    # Headers that begin with "dpip-" are instructions to the node, which no client may give.
     return request.encode(
         path,
         lambda name: name in {b"host", b"authorization"} or name.startswith((b"proxy-", b"dpip-")),
@@ -542,6 +614,8 @@ def _for_host(
     place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
 ) -> bytes:
     """Return a request as its host gets it, or the user's proxy if there is one."""
+    # Only over plain HTTP does the user's proxy read the request, and need the whole URL and its
+    # own password in it. For HTTPS, `_through_tunnel` has dealt with that proxy.
     proxy, added = settings.proxy_for(_url(place)) if place[0] == "http" else ("", {})
     target = _url(place) + path if proxy else path
     return request.encode(target, lambda name: name.startswith(b"proxy-"), _encoded(added))
@@ -561,12 +635,15 @@ def _connect(place: Origin, settings: ConnectionSettings) -> socket.socket:
 def _url(place: Origin) -> str:
     """Return the URL of an origin, without a path."""
     scheme, host, port = place
-    name = f"[{host}]" if ":" in host else host
-    return f"{scheme}://{name}" + ("" if origin(f"{scheme}://{name}") == place else f":{port}")
+    name = f"[{host}]" if ":" in host else host  # an IPv6 address
+    without_port = f"{scheme}://{name}"
+    has_default_port = origin(without_port) == place
+    return without_port if has_default_port else f"{without_port}:{port}"
 
 
 def _open(place: Origin) -> socket.socket:
     found = socket.create_connection(place[1:], timeout=CONNECT_TIMEOUT)
+    # Once connected, the tool decides how long to wait, as it would without the proxy.
     found.settimeout(None)
     found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return found
@@ -596,6 +673,7 @@ def _through_tunnel(
 
 def _wait(*sockets: socket.socket) -> list[Any]:
     """Wait until one of the sockets has data, and return those that have."""
+    # TLS may have decrypted more than was read, which the system knows nothing of.
     ready = [each for each in sockets if isinstance(each, ssl.SSLSocket) and each.pending()]
     if ready:
         return ready
