@@ -7,6 +7,19 @@ the default one. `node/access/private_packages.py` checks who may read them.
 the commands that publish. The keys of private files are held in memory, so a public file costs no
 query. Such a key is only a candidate, because a public index may have the same file: for candidates
 the catalog decides.
+
+There are three audiences, and a file belongs to the first that applies:
+
+1. The owner alone: files that the owner's tools have got from another index than upstream or the
+   public one (`store/owner_files.py`).
+2. Readers: the files of private projects, unless a public index has sent the same bytes
+   (`PublicCopies`).
+3. Everybody.
+
+Hashes are no secret, because lock files are published. So neither knowing a hash nor listing it on
+a page proves anything. The same holds for blocks: the CID of a small file is its SHA-256, and
+whoever guesses a short member of an archive, such as a file with a password, knows the CID of that
+block (`HiddenParts`).
 """
 
 from __future__ import annotations
@@ -77,6 +90,7 @@ class HiddenParts:
             with suppress(NotFound):
                 for child in children(cid, get(store, cid)):
                     part = hash(child.multihash)
+                    # A raw block has no links, and a known one has been followed before.
                     if part not in self._parts and child.codec != RAW:
                         nodes.append(child)
                     self._parts.add(part)
@@ -186,10 +200,14 @@ class PrivateFiles:
 
         Costs one query per new route, independent of the size of the catalog.
         """
+        # If the default source is private too, every file is a candidate without being listed.
         self._everything = routes.default != DEFAULT_SOURCE
         names = {name for name, source in routes.names.items() if source != DEFAULT_SOURCE}
         stems = {stem for stem, source in routes.prefixes.items() if source != DEFAULT_SOURCE}
+        # A route for one name is (name, name). One for "acme-*" is ("acme", _END), which stands for
+        # the names from "acme" to "acme-~".
         table = frozenset({*((name, name) for name in names), *((stem, _END) for stem in stems)})
+        # Keys are never removed: the files of a route stay private after the route is gone.
         for first, last in table - self._table:
             until = last if last == first else first + _END
             self.add(self._catalog.file_keys(first, until))
@@ -227,11 +245,13 @@ class PrivateFiles:
         if self.owner_files and self._is_owner_root(cid):
             return True
         sha256 = self._roots.get(cid.multihash)
+        # `_roots` has only the files in `_keys`, but now any stored archive may be private.
         if sha256 is None and self._everything:
             archive = self._archives.published_as(cid)
             sha256 = None if archive is None else archive.sha256
         if sha256 is not None:
             return self.is_private(sha256)
+        # It is no root, but it may be a chunk. Public and private files can share those.
         return cid in self.parts
 
     @property
@@ -253,10 +273,13 @@ class PrivateFiles:
         if now == self._scanned:
             return
         for sha256 in (*self._keys, *self.owner_files):
+            # A file has no blocks until maintenance adds it, so a later scan looks for it again.
             archive = None if sha256 in self._found else self._archives.find(sha256)
             if archive is None:
                 continue
             self._found.add(sha256)
+            # An archive has up to three CIDs: the published one, the one that `ipfs add` would give
+            # it, and that of its recipe.
             for root in (archive.root, archive.profile, archive.recipe):
                 if root is not None:
                     self._roots[root.multihash] = sha256
@@ -291,11 +314,16 @@ class PrivateFiles:
         await asyncio.wrap_future(self._catalog.write(write))
 
     def _is_public(self, key: str) -> bool:
+        """Return whether a candidate is public after all."""
         public = [
             not self._is_private_project(project) for project, _ in self._catalog.listings(key)
         ]
+        # It is a candidate only because the default source is private, and its project is one of
+        # the exceptions that are routed to the public index.
         if public and all(public) and not self._has_key(key):
             return True
+        # A public page may list any hash. That counts only once `PublicCopies` has downloaded the
+        # file from there.
         mark = "SELECT 1 FROM marks WHERE key=?"
         return any(public) and bool(self._catalog.read(mark, _PUBLIC + key))
 
@@ -344,6 +372,7 @@ class PublicCopies:
         if download is None:
             download = self._downloads[key] = asyncio.create_task(self._download(record))
             download.add_done_callback(lambda _: self._downloads.pop(key))
+        # Requests share the download, so one that is cancelled must not cancel it.
         await asyncio.shield(download)
         return True
 
@@ -357,4 +386,5 @@ class PublicCopies:
                     raise UpstreamInvalid(f"{record.filename} is too large")
         if digest.hexdigest() != record.key:
             raise UpstreamInvalid(f"{record.filename}: the SHA-256 differs from the index")
+        # A source of the node's own index has sent the bytes, so they are not the owner's alone.
         self._private_files.owner_files.discard(record.key)

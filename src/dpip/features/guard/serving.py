@@ -3,6 +3,14 @@
 Stored data never changes. Rules are applied on the way out, so they take effect at once, work
 offline, and can be undone. These wrappers sit inside access control: only clients that may know a
 package learn why it is blocked.
+
+The bytes of an archive can leave in two ways, and each has its wrapper:
+
+- As a file, by its key and name: `GuardedFiles`. What peers get passes the same `Guard.check`.
+- As IPFS blocks, by CID: `GuardedBlockstore`. A request for a block names no package, so
+  `BlockedContent` works out beforehand which CIDs belong to blocked archives.
+
+"Block" has two meanings here: a rule against a package, and a piece of content in IPFS.
 """
 
 from __future__ import annotations
@@ -56,6 +64,7 @@ class GuardedFiles:
         guard, key, filename = self._guard, file.key, file.archive_name
         version = guard.policy.version
         guard.activity.files += 1
+        # A block raises. A file in cooldown is served, because a lock file may pin it.
         warning = await guard.check(key, filename) or await guard.cooldown_of(filename)
 
         async def check_new_rules() -> None:
@@ -63,8 +72,11 @@ class GuardedFiles:
             if guard.policy.version != version:
                 await guard.check(key, filename)
 
+        # If some hash is blocked and the index gives none, only the download can tell.
         serve = self._serve_unhashed if guard.depends_on_download(key) else self._serve
         response = await checked_throughout(serve(request, file), check_new_rules)
+        # Resolvers read the metadata of releases that they never install, so that does not count
+        # for `dpip rules who-has`. Neither does HEAD.
         if response.status_code in {200, 206} and not file.is_metadata:
             if request.method == "GET":
                 self._record(client_address(request), key, warning)
@@ -77,8 +89,10 @@ class GuardedFiles:
         """Serve a file, but check it before its last bytes, when its hash is known."""
         check = partial(self._guard.check, file.key, file.archive_name)
         try:
+            # `needs_hash` keeps a client from collecting the file in ranges straight from its host.
             response = await self._serve(request, replace(file, needs_hash=True))
         except DpipError:
+            # If the file is blocked, the client should hear that, whatever else went wrong.
             await check()
             raise
         if isinstance(response, StreamingResponse):
@@ -86,6 +100,7 @@ class GuardedFiles:
             chunks = holding_back_last(response.body_iterator, check)
             response.body_iterator = await begun(request, chunks)
         else:
+            # There is no stream to hold back, as for HEAD or a metadata file.
             await check()
         return response
 
@@ -113,12 +128,16 @@ class BlockedContent:
         self._is_private = is_private
         self._scanning = asyncio.Lock()
         self._checked_at: object = None
+        """The rules and the period of time for which `_refresh` has run."""
         self._state: object = None
+        """The rules, the catalog and the store as `_scan` last saw them."""
         self._feeds: tuple[str, ...] = ()
         self._change = 0
+        """The last change of the catalog whose project was looked up in `_feeds`."""
         self._malicious: set[str] = set()
         self._blocked: object = None
         self._roots: dict[bytes, str] = {}
+        """The reasons for blocks by multihash, as in `_parts`."""
         self._parts: dict[bytes, str] = {}
         self._caches: list[Callable[[], None]] = []
 
@@ -139,6 +158,8 @@ class BlockedContent:
 
         async def guarded(request: Request) -> Response:
             await self._refresh()
+            # The blockstore would only say "not found". A request for the CID itself gets 410 with
+            # the reason, unless the file is private and the reason therefore empty.
             if self._roots and (path := requested_path(request)).startswith("/ipfs/"):
                 with contextlib.suppress(InvalidCid):
                     if reason := self.reason(CID.parse(path.split("/")[2])):
@@ -149,10 +170,13 @@ class BlockedContent:
 
     async def _refresh(self) -> None:
         await self._guard.policy.wait_for_feeds()
+        # A new rule applies at once. But a new page or archive can add blocked content without one,
+        # so that is looked for every CHECK_AGE seconds.
         now = (self._guard.policy.version, time.monotonic() // CHECK_AGE)
         if now == self._checked_at:
             return
         async with self._scanning:
+            # Another request may have scanned while this one waited for the lock.
             if now != self._checked_at and await asyncio.to_thread(self._scan):
                 for forget in self._caches:
                     forget()
@@ -169,10 +193,12 @@ class BlockedContent:
         blocked = {}
         for key, sha256, filename in files:
             notice = guard.about_file(key, filename)
+            # A file whose hash is unknown has never been downloaded, and so has no blocks.
             if notice and notice.kind is NoticeKind.BLOCKED and not sha256.startswith("url-"):
                 reason = "" if self._is_private(sha256) else notice.message
                 blocked[sha256] = reason, self._roots_of(sha256)
         is_changed = blocked != self._blocked
+        # Only then, because this hides the chunks again that `note_links` has released.
         if is_changed:
             pairs = [(root, reason) for reason, roots in blocked.values() for root in roots]
             self._roots = {root.multihash: reason for root, reason in pairs}
@@ -185,6 +211,8 @@ class BlockedContent:
         catalog, policy = self._guard.catalog, self._guard.policy
         of_team = policy.team.malicious
         feeds = (*policy.advisories.version, *([str(policy.team_serial)] if of_team else ()))
+        # A mirror has too many projects to look them all up for each scan. That is done only for
+        # new feeds, and otherwise for the projects that have changed.
         if self._feeds != feeds:
             self._feeds, self._change, self._malicious = feeds, 0, set()
         while self._feeds and (changed := catalog.changed_since(self._change, 5000)):
@@ -195,6 +223,7 @@ class BlockedContent:
         for name in {*policy.by_name, *self._malicious, *quarantined}:
             rules = self._guard.rules(name)
             rows = self._guard.known_files(name)
+            # The store is shared, so files of this name from other indexes have blocks in it too.
             for url in catalog.indexes(name):
                 others = catalog.for_index(url).known_files(name)
                 rows += [
@@ -205,15 +234,18 @@ class BlockedContent:
                     yield row
 
     def _roots_of(self, sha256: str) -> list[CID]:
-        # A small file is a single raw block.
+        # A small file is a single raw block. This is its CID in hexadecimal (f): version 1 (01),
+        # raw (55), SHA-256 (12) of 32 bytes (20).
         roots = [CID.parse(f"f01551220{sha256}")]
         if archive := self._archives.find(sha256):
             roots += filter(None, (archive.root, archive.profile, archive.recipe))
         elif (record := self._guard.catalog.archive(sha256)) and record.cid:
+            # Maintenance has not added it yet, but its CID was computed during the download.
             roots.append(CID.parse(record.cid))
         return roots
 
     def _below(self, root: CID) -> set[bytes]:
+        """Return the multihashes of all blocks that a root links to, directly or not."""
         found, nodes = set(), [root]
         while nodes:
             if (cid := nodes.pop()).codec != RAW:
