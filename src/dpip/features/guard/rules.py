@@ -6,6 +6,13 @@ The first of these that applies decides:
    file is not listed and not served.
 2. Allowed by the owner, for a limited time. This lifts the cooldown, never a block.
 3. In cooldown. The file is not listed, so no resolver chooses it, but it is served by its hash.
+
+A cooldown gives others time to discover that a new release is malicious. Whoever asks for a file by
+its hash has chosen it already, as in a lock file, and gets it with a warning.
+
+A `Ruling` is what a person has decided about a `Subject`, as with `dpip block lamp==2.0`.
+`ProjectRules` gathers the rulings and all other facts about one project, and returns a `Notice` for
+each file that they affect.
 """
 
 from __future__ import annotations
@@ -95,11 +102,14 @@ class Subject(msgspec.Struct, frozen=True):
     def parse(cls, text: str) -> Subject:
         """Read `NAME`, `NAME==VERSION`, a name with a range, or a SHA-256. Raises UsageError."""
         text = text.strip().lower()
+        # Also with the prefix that it has in a lock file ("sha256:") or in a link ("sha256=").
         if found := _SHA256.fullmatch(text):
             return cls(sha256=found[1])
         name, equals, version = map(str.strip, text.partition("=="))
+        # "lamp" or "lamp==2.0". A wildcard, as in "lamp==2.*", makes it a range.
         if is_valid_name(name) and (not equals or _VERSION.fullmatch(version)):
             return cls(normalize(name), version)
+        # "===" compares versions as text, so it would miss other spellings of the same release.
         if (found := _RANGE.fullmatch(text)) and is_valid_name(found[1]) and "===" not in text:
             with contextlib.suppress(InvalidSpecifier):
                 specifiers = str(SpecifierSet(found[2]))
@@ -128,9 +138,11 @@ class Subject(msgspec.Struct, frozen=True):
         if not self.version:
             return True
         if self.is_range:
+            # `dpip rules explain "lamp<2"` passes the range itself in place of a version.
             return version == self.version or _is_in(version, self.version)
         found = _canonical(version)
-        return _canonical(self.version) in {found, found.partition("+")[0]}
+        without_local = found.partition("+")[0]
+        return _canonical(self.version) in {found, without_local}
 
 
 class Action(enum.StrEnum):
@@ -170,7 +182,10 @@ class ListedFile(msgspec.Struct, frozen=True, gc=False):
             found = datetime.fromisoformat(self.upload_time or "")
         except ValueError:
             return None
-        return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
+        if not found.tzinfo:
+            # Upload times are in UTC (PEP 700). Python would assume this machine's time zone.
+            found = found.replace(tzinfo=UTC)
+        return found.timestamp()
 
 
 def listed_files(project: Project | None) -> list[ListedFile]:
@@ -219,6 +234,7 @@ class ProjectRules:
     arrivals: Mapping[str, float] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
+        """Return whether any rule may apply. If none does, a page need not even be decoded."""
         return bool(self.cooldown or self.hashes or self.names_project)
 
     @property
@@ -228,15 +244,20 @@ class ProjectRules:
 
     def decide(self, files: Iterable[ListedFile], now: float) -> list[Notice]:
         """Return a notice for each file that is blocked, allowed or in cooldown."""
-        # Most files are years old, which shows without parsing their times.
+        # Most files are years old, which shows without parsing their times: ISO dates sort as
+        # text. The extra day covers any time zone.
         old = moment(now - self.cooldown - DAY)[:10]
         by_name, hashes, notices = self.names_project, self.hashes, []
         for file in files:
             notice = None
+            # Finding the version of a file is slow, so it is done only if a block may apply.
             if by_name or (hashes and file.key in hashes):
                 notice = self.block(version_of(self.name, file.filename), file.filename, file.key)
-            if notice is None and self.cooldown and not "1" < (file.upload_time or "") < old:
-                notice = self._cooldown(file, now)
+            if notice is None and self.cooldown:
+                # A missing time sorts before every date too, but does not make a file old.
+                is_old = "1" < (file.upload_time or "") < old
+                if not is_old:
+                    notice = self._cooldown(file, now)
             if notice is not None:
                 notices.append(notice)
         return notices
@@ -246,6 +267,7 @@ class ProjectRules:
         reason = self._reason(version, sha256)
         if reason is None:
             return None
+        # The name is empty if only the hash of a file is known.
         subject = str(Subject(self.name, version)) or sha256
         message = f"{subject} is blocked {short_line(reason)}"
         hint = (
@@ -254,6 +276,7 @@ class ProjectRules:
         return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
 
     def _reason(self, version: str, sha256: str) -> str | None:
+        """Return the first reason for a block: a ruling, a record of malware, or a quarantine."""
         for ruling in (self.hashes.get(sha256), *self.rulings):
             if ruling and ruling.action is Action.BLOCK and ruling.subject.covers(version):
                 return f"by {issuer_name(ruling)}: {ruling.why}"
@@ -265,7 +288,11 @@ class ProjectRules:
         return None
 
     def _cooldown(self, file: ListedFile, now: float) -> Notice | None:
-        end = (file.uploaded or self.arrivals.get(file.filename, -inf)) + self.cooldown
+        """Return the notice of a file that is too young; None if it is old enough."""
+        # Many private indexes give no upload times. Then a file is as old as it has been listed
+        # here. Those on the first stored page count as old, or nothing could be installed.
+        published = file.uploaded or self.arrivals.get(file.filename, -inf)
+        end = published + self.cooldown
         if end <= now:
             return None
         version = version_of(self.name, file.filename)
@@ -283,8 +310,10 @@ class ProjectRules:
 def version_of(project: str, filename: str) -> str:
     """Return the version in a file name, as installers read it; empty if there is none."""
     if filename.endswith(".whl"):
+        # A hyphen separates the parts of the name, so old wheels have "1.0_1" for version "1.0-1".
         return (version_in(filename) or "").replace("_", "-")
     # pip also installs `name-1.0-1.tar.gz` and `name-1.0.tbz`, so blocks have to find them.
+    # The name may be spelled with any separators: "zope.interface", "zope_interface".
     name = "[-_.]+".join(map(re.escape, project.split("-")))
     pattern = rf"{name}-(.+?)(?:\.tar(?:\.\w+)?|\.zip|\.t[gbxl]z|-py\d.*\.egg)"
     found = re.fullmatch(pattern, filename, re.IGNORECASE)
@@ -295,12 +324,14 @@ def issuer_name(ruling: Ruling) -> str:
     """Return who made a ruling, for all clients to see."""
     if ruling.issuer == TEAM_ISSUER:
         return "the team's node"
+    # An RID is "orn:koi-net.node:NAME+HASH", with the hash of the node's key.
     name, _, key = ruling.issuer.removeprefix("orn:koi-net.node:").rpartition("+")
     return f"the trusted node {name} ({key[:8]})" if ruling.issuer else "the owner of this node"
 
 
 def moment(seconds: float) -> str:
     """Format a time since the epoch."""
+    # Times come from indexes and other nodes, and `datetime` raises for those out of its range.
     return f"{datetime.fromtimestamp(min(max(seconds, 0), 2**35), UTC):%Y-%m-%d %H:%M} UTC"
 
 
@@ -323,4 +354,5 @@ def _is_in(version: str, specifiers: str) -> bool:
 
 
 def _location(url: str) -> str:
+    """Return an index URL without its scheme and login, which do not make it another index."""
     return url.partition("://")[2].rpartition("@")[2].rstrip("/").lower()
