@@ -3,6 +3,17 @@
 Blocks are in `<home>/blocks`; `open_archives` chooses the store for complete archives. An idle node
 runs `maintain`: it splits new archives into chunks, deletes unused complete files that can be
 rebuilt, and compacts the packs.
+
+An archive passes through these states. Mirrors use all of them; other homes by default stay at the
+second:
+
+1. Downloaded: a complete file, and nothing else.
+2. Added: it has a CID, whose blocks are read from the complete file.
+3. Split: it also has a recipe, and chunks that other releases share.
+4. Cold: the complete file is deleted, and `rebuild_archive` makes it again when it is requested.
+
+In any state, the size limit of the home may delete the archive altogether, unless `Limit` spares
+it.
 """
 
 from __future__ import annotations
@@ -120,6 +131,7 @@ def ipfs_errors() -> Iterator[None]:
     except Unavailable as error:
         raise StoreBusy(str(error)) from None
     except Unwritable as error:
+        # The library has one error for both, and only its text tells them apart.
         kind = DiskFull if "space" in str(error) or "full" in str(error) else HomeNotWritable
         raise kind(str(error)) from None
     except IpfsError as error:
@@ -133,6 +145,7 @@ def with_file_errors() -> Iterator[None]:
         with ipfs_errors():
             yield
     except BrokenPipeError:
+        # The reader of the output has gone, as `head` does. That is no fault of a file.
         raise
     except OSError as error:
         if error.errno == errno.ENOSPC:
@@ -179,6 +192,8 @@ def opened(home: Path) -> Iterator[Archives]:
 def delete_partial_downloads(home: Path, now: float) -> int:
     """Delete the interrupted downloads that were not continued in time; return their size."""
     size = 0
+    # Windows cannot always delete a file that is open. Such files were renamed, and may be closed
+    # by now.
     for folder in (Home(home).partial_downloads, Home(home).packs):
         for path in folder.glob(f"*{REMOVED}"):
             with suppress(OSError):
@@ -201,7 +216,10 @@ def open_blocks(home: Path, max_size: float = inf) -> tuple[DiskBlockstore, bool
         try:
             return DiskBlockstore(Home(home).blocks), False
         except Damaged:
-            if sum(pack.stat().st_size for pack in Home(home).packs.glob("*.pack")) > max_size:
+            # The index can be made again by reading all packs. For a large store that takes
+            # minutes, so a starting node leaves it to `dpip store verify --repair`.
+            size = sum(pack.stat().st_size for pack in Home(home).packs.glob("*.pack"))
+            if size > max_size:
                 raise
 
         return reindex(Home(home).blocks, time.time), True
@@ -216,6 +234,8 @@ def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
         try:
             return archives.open(sha256)
         except ContentMismatch as error:
+            # Elsewhere a mismatch is bad content from outside. Here it comes from the store's
+            # chunks.
             raise StoreDamaged(str(error)) from None
     return None
 
@@ -264,6 +284,8 @@ def limit_of(databases: Databases, size: int) -> Limit:
     def spared() -> set[str]:
         found = databases.private.listed_hashes() | prefetched_hashes(catalog)
         if home.mirror_config.is_file():
+            # A mirror must stay complete. What the owner's tools have got from other indexes is
+            # only cached, and may go.
             of_extra_indexes = OwnerFiles(home.root)
             stored = (archive.sha256 for archive in catalog.archives())
             found.update(sha256 for sha256 in stored if sha256 not in of_extra_indexes)
@@ -281,7 +303,10 @@ def forget_lost(catalog: Catalog, archives: Archives, limit: Limit) -> None:
     Those that the limit spares stay there, because `dpip store verify` has to report their loss.
     """
     lost = {one.sha256 for one in catalog.archives() if not archives.has(one.sha256, one.filename)}
-    for sha256 in lost - limit.spared() if lost else ():
+    if not lost:
+        # The usual case, in which it is not worth listing all that is spared.
+        return
+    for sha256 in lost - limit.spared():
         # The node may have downloaded it again meanwhile.
         if not archives.has(sha256):
             limit.forget(sha256)
@@ -327,8 +352,10 @@ def maintain(
         for _ in _add_new(archives, Search(), stop, split=split):
             taken += 1
         if isinstance(archives.files, SharedArchiveStore):
+            # Uploads and deletions that an outage of the bucket has left undone.
             archives.files.catch_up(stop)
         trimmed = size_limit.trim(archives, hot_size, stop=stop)
+        # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
         freed = trimmed.freed
         if limit is not None and 0 < limit.size < limits.store_size(archives) and not stop():
             limited = limits.enforce(
@@ -340,7 +367,9 @@ def maintain(
                 stop=stop,
             )
             removed, freed, protected = limited.removed, freed + limited.freed, limited.protected
-        freed += 0 if stop() else compact(archives.store, pause=PAUSE).freed
+        if not stop():
+            # Last, because deleted blocks keep their space until their pack is written anew.
+            freed += compact(archives.store, pause=PAUSE).freed
         return MaintenanceResult(
             taken, trimmed.dropped, freed, removed, limits.store_size(archives), protected
         )
