@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.features.published.content_routing import own_provider
 from dpip.features.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
-from dpip.features.published.keep_tasks import KEEP_INTERVAL, Keeping
+from dpip.features.published.keep_tasks import KEEP_INTERVAL, KeeperTasks
 from dpip.features.published.kubo import SYNC_INTERVAL
 from dpip.features.published.republish import RENEWAL_INTERVAL, renew
 from dpip.node.http import server
@@ -80,7 +80,7 @@ class Node:
     stop: asyncio.Event
     """Once it is set, the HTTPS server, event streams and the open questions of members end."""
     kubo: KuboConnection | None = None
-    keeping: Keeping = field(default_factory=Keeping)
+    keeping: KeeperTasks = field(default_factory=KeeperTasks)
     membership: Membership | None = None
 
     def set_port(self, port: int) -> None:

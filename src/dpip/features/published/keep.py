@@ -96,6 +96,7 @@ class Keeper:
 
     def keep_pages(self, root: CID, name: str) -> None:
         """Store the way to a project, and its pages. Raises NoLink if there is no such project."""
+        # First the pin, or garbage collection could delete the blocks as they are stored.
         self._hold(root)
         folder = dag.resolve(self.blocks, root, [name]).cid
         self._keep_file(folder, JSON_PAGE)
@@ -105,6 +106,7 @@ class Keeper:
 
     def keep_files(self, root: CID, name: str) -> None:
         """Make a project's stored archives available by their CIDs, with their metadata files."""
+        # A new root may lack the project or have an invalid page. Then there is nothing to keep.
         with contextlib.suppress(NoLink, InvalidPath, DpipError):
             folder = dag.resolve(self.blocks, root, [name]).cid
             page = json_codec.decode_project(self._keep_file(folder, JSON_PAGE))
@@ -119,6 +121,7 @@ class Keeper:
             if not (file.sha256 and archives.files.find(file.sha256, file.filename)):
                 with contextlib.suppress(NoLink):
                     cid = dag.resolve(self.blocks, folder, [file.filename]).cid
+                    # Without the whole file, its blocks may still be here, as after `--keep`.
                     if not archives.store.has(cid):
                         return cid
         return None
@@ -126,10 +129,13 @@ class Keeper:
     def follow(self, root: CID, stop: Callable[[], bool]) -> None:
         """Store all projects in use below `root`, and then release earlier roots."""
         self._hold(root)
+        # The list of all files, which only a snapshot has.
         self._keep_file(root, FILE_LIST)
         done: set[str] = set()
+        # Clients may begin to use further projects while this runs.
         while names := self.projects() - done:
             for name in names:
+                # The earlier roots stay pinned, so the next call still knows the projects.
                 if stop():
                     return
                 with contextlib.suppress(NoLink, InvalidPath):
@@ -148,6 +154,7 @@ class Keeper:
         """Store the whole index at `root`, pin it, and release the state that was kept before."""
         before = self._pins.named(WHOLE + self._label)
         if before != [root]:
+            # A partial pin protects what is fetched until all of it is here, also over a restart.
             self._hold(root)
             base = next(iter(before), None)
             if fetch_dag(self._archives, self._network, root, base, stop=stop, progress=progress):
@@ -161,9 +168,11 @@ class Keeper:
         """Return the projects in use."""
         store = self._archives.store
         names = {name for root in self.roots() for name in _stored_entries(store, root)}
+        # These two are in the root directory beside the projects.
         return names - {PAGE, FILE_LIST}
 
     def _hold(self, root: CID) -> None:
+        """Give a root a partial pin, which keeps the blocks below it that are stored."""
         with _unless_unwritable():
             if root not in self.roots():
                 self._pins.add(root, PARTIAL + self._label)
@@ -177,13 +186,16 @@ class Keeper:
         return b""
 
     def _keep_archive(self, folder: CID, file: File) -> None:
+        """If the home has an archive, store what others need to get it from this node's gateway."""
         archives, sha256 = self._archives, file.sha256 or ""
         whole = archives.files.find(sha256, file.filename) if sha256 else None
         if archives.find(sha256) is None:
             if whole is None:
+                # Nobody here has used this file, and archives are not fetched just to keep them.
                 return
             if self._add_archives:
                 archives.add(sha256, split=False)
+        # Reading through `self.blocks` stores the way to the file.
         dag.resolve(self.blocks, folder, [file.filename])
         if file.core_metadata is None:
             return
@@ -228,28 +240,36 @@ def fetch_dag(
 
     with ThreadPoolExecutor(AT_ONCE, "fetch") as threads, contextlib.ExitStack() as ending:
         batch = Batch(store)
+        # Also after an error, so that the next try does not fetch the same blocks again.
         ending.callback(batch.flush)
         while stack and not stop():
+            # The next blocks to read in parallel, each with its counterpart in `base`.
             step: dict[CID, CID | None] = {}
             while stack and len(step) < 2 * AT_ONCE:
                 cid, old = stack.pop()
                 if archive := archives.published_as(cid):
+                    # The home has this archive, which has the same CID everywhere.
                     done += archive.size
                 elif cid not in seen and cid != old:
+                    # With the same CID as in `base`, all below it would be stored already.
                     seen.add(cid)
                     step[cid] = old
             for cid, (data, is_stored) in zip(step, threads.map(read, step), strict=True):
                 if not is_stored:
                     _check_space(archives)
                     batch.add(Block(cid, data))
+                # Also below a block that was stored: an earlier try may have ended there.
                 stack += _pairs(store, cid, data, step[cid])
-                total, done = total or _stated_size(cid, data), done + len(data)
+                # The first block is the root, whose links state the size of all the rest.
+                total = total or _stated_size(cid, data)
+                done += len(data)
             progress(total, min(done, total))
     return not stack
 
 
 def _check_space(archives: Archives) -> None:
     space = shutil.disk_usage(archives.store.folder)
+    # A small disk may never have SPARE bytes free, so there a tenth is enough.
     if space.free < min(SPARE, space.total // 10):
         raise Unwritable(f"the disk is nearly full: {space.free / 2**20:,.0f} MiB are free")
 
@@ -263,6 +283,7 @@ def _pairs(
     store: Blockstore, cid: CID, data: bytes, old: CID | None
 ) -> Iterable[tuple[CID, CID | None]]:
     """Return the children of a block, each with the child of the same name in its old version."""
+    # Only the links of dag-pb blocks have names by which they can be matched.
     if old is None or not cid.codec == old.codec == DAG_PB or not store.has(old):
         return [(child, None) for child in dag.children(cid, data)]
     before = {link.name: link.cid for link in dagpb.decode(store.get(old)).links}
@@ -279,16 +300,20 @@ def _stored_entries(store: Blockstore, root: CID) -> Iterator[str]:
         seen.add(cid)
         with contextlib.suppress(IpfsError):
             entry = dag.load(store, cid)
+            # A large directory is a tree of shards (HAMT). There, the name of each link begins
+            # with the number of a slot: "3Fflask" is an entry, and "3F" alone a further shard.
             prefix = hamt.digits(hamt.width(entry)) if entry.kind is Kind.HAMT else 0
             for link in entry.links:
-                if link.name[prefix:] and store.has(link.cid):
-                    yield link.name[prefix:]
-                elif prefix and not link.name[prefix:]:
+                name = link.name[prefix:]
+                if name and store.has(link.cid):
+                    yield name
+                elif prefix and not name:
                     stack.append(link.cid)
 
 
 @contextlib.contextmanager
 def _unless_unwritable() -> Iterator[None]:
+    """Only log that the store is full or busy: keeping is for others, and must fail no install."""
     try:
         yield
     except (Unwritable, Unavailable) as error:

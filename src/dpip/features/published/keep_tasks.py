@@ -32,21 +32,30 @@ log = logging.getLogger(__name__)
 KEEP_INTERVAL = 0.25
 """Seconds between checks for new heads and downloads. The publisher may leave at any time."""
 RETRY_INTERVAL = 30.0
+"""Seconds after a failure until the projects in use are fetched again."""
 STOP_TIMEOUT = 5.0
 
 
-class Keeping:
-    """Brings what is kept up to date after each new head and each download."""
+class KeeperTasks:
+    """Brings what is kept up to date after each new head and each download.
+
+    The node calls `keep_used` and `keep_whole` periodically, as two tasks: storing a whole index
+    can take long, and the projects in use must not wait for that. Each works in a thread, because a
+    `Keeper` blocks.
+    """
 
     def __init__(self) -> None:
         self._downloaded: set[str] = set()
+        """The projects with new archives since the last `keep_used`."""
         self._done: dict[Keeper, tuple[CID, float]] = {}
         """The root that was kept last, and when to try again."""
         self._working: dict[bool, Future[None]] = {}
+        """The latest thread of `keep_whole` (True) and of `keep_used` (False)."""
         self._is_closed = False
 
     async def note_download(self, record: FileRecord) -> None:
         """Take note of a new archive."""
+        # Otherwise nothing is kept yet, and the first round covers all projects anyway.
         if self._done:
             self._downloaded.add(record.project)
 
@@ -70,15 +79,21 @@ class Keeping:
         following = current()
 
         def stop() -> bool:
+            # `dpip index use` and `remove` replace the followed indexes while the node runs.
             return self._is_closed or current() is not following
 
         def work() -> None:
             for text, index in zip(
                 following.settings.followed_indexes, following.indexes, strict=True
             ):
-                if index.keeper and not stop() and (not whole or Subscription.parse(text).keep):
-                    with contextlib.suppress(NoHead, UpstreamInvalid):
-                        keep(index.keeper, index.root(), stop)
+                if not index.keeper or stop():
+                    continue
+                if whole and not Subscription.parse(text).keep:
+                    # It is followed without `--keep`.
+                    continue
+                # An index without a valid head has no root yet. A later round will find one.
+                with contextlib.suppress(NoHead, UpstreamInvalid):
+                    keep(index.keeper, index.root(), stop)
 
         self._working[whole] = in_thread(work)
         await asyncio.wrap_future(self._working[whole])
@@ -87,9 +102,11 @@ class Keeping:
         done, retry_at = self._done.get(keeper, (None, 0.0))
         try:
             if done != root or time.monotonic() > retry_at:
+                # There is a new head, or a retry is due. No other is needed unless this fails.
                 self._done[keeper] = root, float("inf")
                 keeper.follow(root, stop)
             elif names:
+                # Downloads also come from upstream, of projects that this index does not have.
                 for name in names & keeper.projects():
                     keeper.keep_files(root, name)
         except IpfsError as error:

@@ -8,6 +8,15 @@ bytes come from whichever of the two answers.
 
 Either side may be down. An outage must not undo what is known, so the last page of the index and
 the refused files are saved (`SavedListings`), and stand in for the side that does not answer.
+
+    upstream        the index       the page is made of
+    answers         answers         both pages
+    answers         is down         upstream's page and the saved listing
+    has no page     has a page      the listing alone
+    is down         is unchanged    nothing new: the cache serves its stored page, as in any outage
+    is down         has changed     the listing, and upstream's files that are stored here
+
+The cache keeps one ETag for a page, so that of a merged page holds both: `"merged/INDEX/UPSTREAM"`.
 """
 
 from __future__ import annotations
@@ -51,9 +60,11 @@ PAUSE = 60.0
 """Seconds for which nobody waits for a publisher after a timeout."""
 MAX_REMEMBERED = 10_000
 CONFLICT = "hash mismatch: "
+"""The start of the reason for a file that has different hashes on the two pages."""
 _OUTAGE = "upstream is unavailable"
 """Without a reason, a file that is left out would count as deleted upstream."""
 _MERGED = '"merged/'
+"""The start of the ETag of a merged page."""
 
 
 def merge(
@@ -64,11 +75,15 @@ def merge(
     for ours in listed.files:
         name = ours.filename
         if left_out.get(name) == _OUTAGE:
+            # Upstream cannot send it now, but this publisher can.
             del left_out[name]
         elif name in left_out:
+            # A mirror's rules exclude it, or it was refused. Listing it does not bring it back.
             continue
+        # A file that only the index has is merged with itself.
         theirs = files.setdefault(name, ours)
         if conflict := _conflict(ours.hashes, theirs.hashes):
+            # One side has been tampered with, and nothing tells which.
             del files[name]
             left_out[name] = conflict
         else:
@@ -77,16 +92,19 @@ def merge(
                 hashes=ours.hashes | theirs.hashes,
                 size=theirs.size or ours.size,
                 requires_python=ours.requires_python,
+                # An empty text is a yank without a reason, so only None means "not yanked".
                 yanked=theirs.yanked if ours.yanked is None else ours.yanked,
             )
     versions = dict.fromkeys([*upstream.versions, *versions_of(files.values())])
     page = replace(upstream, files=tuple(files.values()), versions=tuple(versions))
+    # Like a yank, a quarantine by either side counts. Upstream's is on the page already.
     if listed.status == QUARANTINED:
         page = replace(page, status=listed.status, status_reason=listed.status_reason)
     return page, left_out
 
 
 def _conflict(ours: Mapping[str, str], theirs: Mapping[str, str]) -> str | None:
+    """Return why two files with one name differ; None if no common algorithm shows that."""
     for algorithm in sorted(ours.keys() & theirs.keys(), reverse=True):
         listed, upstream = ours[algorithm].lower(), theirs[algorithm].lower()
         if listed != upstream:
@@ -177,6 +195,8 @@ class ClosedPages:
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page. Raises UpstreamUnavailable for a known one whose files are cut off."""
         fetched = await self._index.fetch(name, known)
+        # An unchanged page may have come from the blocks that are kept here, and says nothing about
+        # the publisher. A file that is not stored has to come from there.
         if fetched.project is None and (missing := await self._index.missing_file(name)):
             async with self._timeout():
                 await self._index.check_reachable(missing)
@@ -214,15 +234,19 @@ class MergedPages:
             try:
                 listing = listing or await self._listing(name)
             except NoHead as no_head:
+                # The index may well have the project, so "not found" alone would mislead.
                 error.message += f"; and {no_head.message}"
                 error.hint, error.args = no_head.hint, (error.message,)
             if listing is None:
                 raise
-            fetched = Fetched(Project(name), Validators())
-            if isinstance(error, UpstreamUnavailable):
-                if _upstream_validators(known, listing) is not None:
-                    # The stored page has this listing, and is served as in any outage.
-                    raise
+            if not isinstance(error, UpstreamUnavailable):
+                # Only the index has this project, so its listing is merged with an empty page.
+                fetched = Fetched(Project(name), Validators())
+            elif _upstream_validators(known, listing) is not None:
+                # The stored page has this listing, and is served as in any outage.
+                raise
+            else:
+                # The listing is new, and its releases should not have to wait for upstream.
                 fetched = await asyncio.to_thread(self._available, name, listing)
         return await self._merged(name, listing, fetched)
 
@@ -240,6 +264,7 @@ class MergedPages:
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the names of both sides; a name may appear twice."""
+        # A publisher that is down must not take upstream's names away.
         with contextlib.suppress(UpstreamUnavailable, UpstreamInvalid):
             async for entry in self._index.projects():
                 yield entry
@@ -247,10 +272,12 @@ class MergedPages:
             yield entry
 
     async def _listing_in_time(self, name: str) -> IndexListing | None:
+        """Return the page of the index, or the saved one if the publisher is slow or down."""
         try:
             async with self._timeout():
                 return await self._listing(name)
         except NoHead:
+            # Nothing is known of the index yet, so upstream answers alone.
             return None
         except (UpstreamUnavailable, UpstreamInvalid) as error:
             extra = {"cause": f"followed index: {error.slug}"}
@@ -264,6 +291,7 @@ class MergedPages:
             fetched = await self._index.fetch(name, Validators(saved.etag) if saved else None)
             if fetched.project is None:
                 return saved
+            # They stay refused until a merge with upstream shows that the conflict is gone.
             refused = saved.refused if saved else {}
             listing = IndexListing(fetched.project, fetched.validators.etag or "", refused)
         if listing != saved:
@@ -271,11 +299,13 @@ class MergedPages:
         return listing
 
     async def _merged(self, name: str, listing: IndexListing | None, fetched: Fetched) -> Fetched:
+        """Merge upstream's answer with a listing, and save which files are refused."""
         if listing is None:
             return fetched
         etag = f'{listing.prefix}{quote(fetched.validators.etag or "", safe="")}"'
         validators = Validators(etag, sender=fetched.validators.sender)
         if fetched.project is None:
+            # Upstream says "not modified". It was asked that only if the listing is unchanged too.
             return replace(fetched, validators=validators)
         page, left_out = merge(listing.page, fetched.project, fetched.left_out)
         refused = {file: why for file, why in left_out.items() if why.startswith(CONFLICT)}
@@ -289,6 +319,7 @@ class MergedPages:
         """Return upstream's files on the stored page that this node or the publisher has."""
         record, page = self._catalog.page_record(name), self._catalog.project(name)
         if record is None or record.source != DEFAULT_SOURCE or page is None:
+            # No page of upstream is stored. That of a former route must not pass for one.
             return Fetched(Project(name), Validators(), listing.refused, stale=True)
         listed = {file.filename for file in listing.page.files}
         stored = self._catalog.stored_keys(file.sha256 for file in page.files if file.sha256)
@@ -296,6 +327,7 @@ class MergedPages:
             file
             for file in page.files
             if (file.filename in listed or file.sha256 in stored)
+            # The stored page is a merged one, and files with such URLs were never upstream's.
             and not file.url.startswith(SCHEME)
         )
         hidden = {file.filename for file in page.files} - {file.filename for file in files}
@@ -312,6 +344,7 @@ def _upstream_validators(
         # The ETag of a merged page matches none of upstream's.
         return known
     if known is None or not known.etag or not known.etag.startswith(listing.prefix):
+        # The stored page was merged with another listing, or with none.
         return None
     return Validators(_upstream_etag(known.etag), sender=known.sender)
 
@@ -363,6 +396,7 @@ class MergedFiles(FilesByUrl):
                 except DpipError:
                     if copy is None:
                         raise
+                    # The publisher is the last hope, so now it gets all the time that it needs.
                     stream = await enter(self._index.open_file(copy, offset=offset))
             yield stream
 
@@ -374,6 +408,7 @@ class MergedFiles(FilesByUrl):
         if missing:
             with contextlib.suppress(DpipError):
                 async with self._timeout():
+                    # One byte of one file stands for all: it shows that the publisher is there.
                     await self._index.read_tail(urls[min(missing)], 1)
                 return missing
         return set()
@@ -389,6 +424,10 @@ class MergedFiles(FilesByUrl):
         """Return the publisher's URL for a file of upstream, if it lists the file. Blocks."""
         filename = unquote(urlsplit(url).path.rpartition("/")[2])
         listing = self._saved.get(project_from_filename(filename) or "")
-        if listing is None or url.startswith(SCHEME) or filename in listing.refused:
+        if listing is None or url.startswith(SCHEME):
+            # The index lacks the project, or the URL is a publisher's already.
+            return None
+        if filename in listing.refused:
+            # The publisher has other bytes under this name.
             return None
         return next((f.url for f in listing.page.files if f.filename == filename), None)
