@@ -3,6 +3,16 @@
 A project is done when its page and all its files are stored. If the sync is interrupted, the next
 one continues with the remaining projects and partial downloads. An upstream error only fails one
 project, which is retried later; only local errors (disk full, permissions) stop the sync.
+
+`plan.py` puts the projects that have changed into a queue on disk (`queue.py`). For each, `Sync`
+then
+
+1. requests the page, and stores it if `due.py` finds it plausible;
+2. downloads the files on the stored page, with the node's one downloader, so they may come from
+   peers;
+3. marks the project as done, or as failed with a time for the next attempt.
+
+The steps return the reason for a failure as text, which is empty after a success.
 """
 
 from __future__ import annotations
@@ -114,6 +124,7 @@ class Sync:
         self._downloader = downloader
         self._now = now
         self._limits = limits or SyncLimits()
+        # For all projects together: one alone may have thousands of files.
         self._files = asyncio.Semaphore(self._limits.workers)
         self._planner = SyncPlanner(
             upstream=upstream,
@@ -162,6 +173,7 @@ class Sync:
         free = self._limits.workers - len(running)
         if free <= 0:
             return
+        # Running projects stay due until they are done, so `free` entries would not be enough.
         for one in self._queue.due(self._now(), self._limits.workers):
             if one.name not in running and free > 0:
                 running[one.name] = asyncio.create_task(self._project(one), name=one.name)
@@ -171,20 +183,23 @@ class Sync:
         done, _ = await asyncio.wait(running.values(), return_when=asyncio.FIRST_COMPLETED)
         for task in done:
             del running[task.get_name()]
-            task.result()
+            task.result()  # raises the errors that stop the whole sync
 
     async def _wait(self) -> bool:
         """Wait for the next retry; return False if it is too far away."""
         next_due = self._queue.next_due()
+        # The failed projects stay in the queue, for the next sync.
         if next_due is None or next_due - self._now() > self._limits.max_wait:
             return False
         await asyncio.sleep(max(0.0, next_due - self._now()))
         return True
 
     async def _project(self, one: FollowedProject) -> None:
+        """Update one project, and record in the queue whether that has worked."""
         try:
             problem = await self._page(one) or await self._all_files(one.name)
         except DpipError as error:
+            # A full disk, say. Every other project would fail in the same way.
             if error.side == "ours":
                 raise
             problem = error.message
@@ -201,35 +216,50 @@ class Sync:
     async def _page(self, one: FollowedProject) -> str:
         """Update a page; return why it must be requested again, or an empty string."""
         record = self._catalog.page_record(one.name)
-        stored = record is not None and not record.absent and record.source == DEFAULT_SOURCE
-        stored = stored and record is not None and record.is_from(self._index_url())
-        known = record.validators if record and stored else None
-        before = None
+        stored = record is not None and self._is_page_of_upstream(record)
+        known, before = None, None
         if record is not None and stored:
+            known = record.validators
             before = PageSummary(record.serial, empty=not self._catalog.files(one.name))
         try:
             fetched = await self._upstream.fetch(one.name, known)
         except ProjectNotFound:
+            # Upstream caches its list and its pages apart, so they can contradict each other for a
+            # while. One 404 must not delete a project from the mirror.
             if not is_absence_confirmed(listed=one.listed, stored=stored, failures=one.failures):
                 return "upstream lists the project, but its page is missing"
             absent = PageRecord(one.name, self._now(), absent=True)
             await asyncio.wrap_future(self._catalog.put_absence(absent))
             return ""
-        return await self._record(one, record, before, fetched)
+        return await self._store_if_plausible(one, record, before, fetched)
 
-    async def _record(
+    def _is_page_of_upstream(self, record: PageRecord) -> bool:
+        """Return whether a stored page can be compared with upstream's, by ETag and serial."""
+        if record.absent:
+            return False
+        if record.source != DEFAULT_SOURCE:
+            # The name had a route to another source, or was private.
+            return False
+        # The mirror may have been given another upstream since.
+        return record.is_from(self._index_url())
+
+    async def _store_if_plausible(
         self,
         one: FollowedProject,
         record: PageRecord | None,
         before: PageSummary | None,
         fetched: Fetched,
     ) -> str:
+        """Store upstream's answer unless it is suspect; return why to ask again, if at all."""
         page, now = fetched.project, self._now()
         if page is None:
             if before is None or record is None:
                 raise UpstreamInvalid(f"upstream answers 304 for {one.name!r}, which is not stored")
             await asyncio.wrap_future(self._catalog.confirm_page(record, now))
+            # "Not modified" can be outdated too, if the project list has a newer serial.
             return judge_page(before, before, one.serial, one.failures).problem
+        # A page without files may be a fault of upstream. It is none if the mirror's rules have
+        # removed them all, or if the project is in quarantine.
         blank = not page.files and not fetched.left_out and page.status != QUARANTINED
         answer = PageSummary(page.last_serial, empty=blank)
         judgement = judge_page(before, answer, one.serial, one.failures)
@@ -247,6 +277,9 @@ class Sync:
         return problems[0] if problems else ""
 
     async def _file(self, file: FileRecord) -> str:
+        """Store one file; return an error message or an empty string."""
+        # The owner has got these bytes from another index. They are stored, but must come once
+        # more from upstream itself, not from a peer, before everybody may have them.
         is_owners = (file.sha256 or "") in self._owner_only
         if is_owners and not file.url.startswith(("http://", "https://")):
             # A followed index may take it from this home's own blocks, which proves nothing.
@@ -277,6 +310,7 @@ class Sync:
             sha256, cid = await asyncio.to_thread(hash_archive, stored)
         except OSError:
             return False
+        # Its name alone proves nothing. A damaged file is downloaded again.
         if sha256 != file.sha256:
             return False
         record = ArchiveRecord(sha256, file.filename, stored.size, cid, "disk", self._now())
