@@ -2,6 +2,10 @@
 
 A laptop moves, and in another network the name of the team's node may lead to a stranger. So the
 token, and the names of packages, go only to an address that has just shown the team's key.
+
+Every answer is signed (`protocol.py`), and so renews that proof. Once it is older than PROOF_AGE,
+or after a failure or a sleep, the next question is preceded by `AskKey`, which has neither the
+token nor a name. Files are not signed, so they are requested only while the proof holds.
 """
 
 from __future__ import annotations
@@ -33,6 +37,7 @@ LONGEST_ANSWER = 120.0
 PROOF_AGE = 30.0
 """Seconds for which a signed answer shows who is at the address."""
 MAX_HELLO = 4096
+"""Bytes of the answer to `AskKey`, which may come from a stranger."""
 
 
 class TeamError(UpstreamUnavailable):
@@ -91,6 +96,7 @@ class TeamClient:
     @property
     def is_connected(self) -> bool:
         """Whether the team's node has answered a moment ago."""
+        # The age is negative if the clock was set back, and then it says nothing.
         is_recent = 0 <= time.time() - self._proven_at < PROOF_AGE
         return self.problem is None and is_recent and not self.has_slept
 
@@ -117,9 +123,12 @@ class TeamClient:
                     hint="turn off the setting offline",
                 )
             if self._has_dead_connections:
+                # Open connections seldom survive a sleep, and a request on one would wait for its
+                # time-out.
                 self._has_dead_connections = False
                 await self._pool.disconnect()
             if not self.is_connected:
+                # Without the token. Whoever cannot sign the answer gets nothing more.
                 await self._exchange(protocol.AskKey(), {}, MAX_HELLO)
             answer = await self._exchange(question, self._login, self._settings.page_size_limit)
             if isinstance(answer, protocol.TokenRefused):
@@ -131,6 +140,7 @@ class TeamClient:
             self.problem = error
             raise
         self.problem, self._proven_at = None, time.time()
+        # Not a `problem`: the node has shown its key, and may well answer other questions.
         if isinstance(answer, protocol.CannotAnswer):
             raise TeamError(f"the team's node {url} cannot answer: {answer.message}")
         return answer
@@ -148,6 +158,7 @@ class TeamClient:
             )
         except TeamError:
             return None
+        # While the question was open, the machine may have slept or another question have failed.
         if self.is_connected:
             self._proven_at = time.time()
         return None if isinstance(answer, protocol.CannotAnswer) else answer
@@ -171,11 +182,13 @@ class TeamClient:
     async def _exchange(
         self, question: protocol.Question, headers: dict[str, str], limit: int
     ) -> protocol.Answer:
+        """Ask a question, and once more if it fails at once."""
         began = time.monotonic()
         try:
             return await self._exchange_once(question, headers, limit)
         except TeamUnreachable:
             # The server may have closed an idle connection, and aiohttp does not repeat a POST.
+            # That shows at once. After a slow failure, a second one would only double the wait.
             if time.monotonic() - began > 1:
                 raise
         return await self._exchange_once(question, headers, limit)
@@ -185,6 +198,7 @@ class TeamClient:
     ) -> protocol.Answer:
         base, received = self.invitation.url, bytearray()
         url = base + protocol.PATH
+        # The signature covers the nonce, so that an earlier answer cannot be replayed.
         request = msgspec.json.encode(protocol.TeamRequest(secrets.token_hex(16), question))
         try:
             transport = await self._open(is_held=isinstance(question, protocol.AwaitNews))
@@ -201,6 +215,7 @@ class TeamClient:
             message = f"the team's node {base} cannot be reached: {reason or 'timed out'}"
             raise TeamUnreachable(message) from None
         if response.status != 200:
+            # The team's node sends 421 for a host name that it does not know as its own.
             hint = "add this name to the setting allowed_hosts of the team's node"
             raise TeamUnreachable(
                 f"{base} answers with the status {response.status}, not as the team's node",
@@ -223,10 +238,13 @@ class TeamClient:
             login = FixedLogin(url, self._login["Authorization"])
             with_token = transport(timeout=self._settings.upstream_timeout, login=login)
             self._files = IndexClient(url, transport=with_token)
-        timeout = self._settings.timeouts.team_response + (protocol.HOLD if is_held else 0)
+        timeout = self._settings.timeouts.team_response
+        if is_held:
+            timeout += protocol.HOLD
+        # No login, not even one from netrc: the caller decides whether the token is sent.
         return transport(timeout=timeout, login=FixedLogin(url, None))
 
 
 def _clock_offset() -> float:
-    # The monotonic clock stands still while a laptop sleeps.
+    # The monotonic clock stands still while a laptop sleeps, so this grows by the time asleep.
     return time.time() - time.monotonic()

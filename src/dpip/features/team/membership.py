@@ -4,6 +4,11 @@ It asks before it serves packages, unless it has just done so. So a laptop that 
 rules before its first install, and nothing has to reach it. In the background it leaves a question
 open, which the team's node answers when the rules change: so they are recent when the network is
 gone. The last rules hold until newer ones arrive.
+
+Away from the office, the team's node often does not refuse a connection: the packets are just
+dropped. Then each request of an install would wait for a time-out. So after one such wait the node
+counts as *silent*. It is then asked less often and waited for only briefly, until it answers again
+or the machine has slept.
 """
 
 from __future__ import annotations
@@ -92,20 +97,27 @@ class Membership:
         self._client = client
         self._teams = teams
         self._apply = apply
-        self._kept = teams.kept()
+        self._stored_rules = teams.kept()
+        """The serial of the rules in force, and when it was confirmed; None before the first."""
         self._saved_at = self._asked_at = 0.0
         self._asking: asyncio.Task[None] | None = None
         self._problem: DpipError | None = None
+        """Why the last question has failed."""
         self._is_silent = False
 
     async def require_rules(self) -> None:
         """Return when the rules are current, or cannot be had. Raises TeamError without any."""
         max_age = INTERVAL if self._is_silent else MAX_AGE
-        if self._client.has_slept or not 0 <= time.time() - self._asked_at < max_age:
+        # The age is negative if the clock was set back, and then it says nothing.
+        is_recent = 0 <= time.time() - self._asked_at < max_age
+        if self._client.has_slept or not is_recent:
             await self.refresh()
-        if self._kept is None:
+        if self._stored_rules is None:
+            # Old rules will do, but without any the team's names are unknown, and would be
+            # requested from the public index.
             problem = self._problem or self._client.why_not()
             message = f"the rules of the team are not known yet: {problem.message}"
+            # This one keeps its status, which uv neither retries nor hides.
             kind = InvitationRefused if isinstance(problem, InvitationRefused) else TeamError
             raise kind(message, hint=problem.hint)
 
@@ -122,8 +134,11 @@ class Membership:
             self._asking = None
         if self._asking is None or self._asking.done():
             self._asking = asyncio.create_task(self._ask(news))
-        asking, is_brief = self._asking, self._is_silent and self._kept is not None
-        seconds = self._timeouts.team_rules_after_silence if is_brief else self._timeouts.team_rules
+        asking, seconds = self._asking, self._timeouts.team_rules
+        if self._is_silent and self._stored_rules is not None:
+            # Without rules the request would fail, so then it is worth waiting in full.
+            seconds = self._timeouts.team_rules_after_silence
+        # The question goes on after the time-out, and a late answer is still applied.
         await asyncio.wait([asking], timeout=seconds)
         if not asking.done():
             self._is_silent, self._asked_at = True, time.time()
@@ -132,12 +147,17 @@ class Membership:
         """Keep the rules current, until this is cancelled."""
         news = None
         while True:
+            # An answer without rules may mean that the team wants something else, such as a report
+            # for `who-has`. The ordinary question finds out.
             await self.refresh(news if isinstance(news, RulesAnswer) else None)
             news, next_time = None, time.monotonic() + INTERVAL
             await asyncio.sleep(PAUSE)
-            if self._kept is not None and self._problem is None:
-                news = await self._client.await_news(AwaitNews(self._kept.serial, self._machine))
+            if self._stored_rules is not None and self._problem is None:
+                news = await self._client.await_news(
+                    AwaitNews(self._stored_rules.serial, self._machine)
+                )
             if news is None:
+                # The question was not held open, so the member polls.
                 await asyncio.sleep(next_time - time.monotonic())
 
     async def status(self) -> dict[str, Any]:
@@ -150,7 +170,7 @@ class Membership:
         problem = self._problem or (self._client.why_not() if self._is_silent else None)
         return {
             "url": self._client.invitation.url,
-            "age": self._kept and max(0.0, time.time() - self._kept.confirmed_at),
+            "age": self._stored_rules and max(0.0, time.time() - self._stored_rules.confirmed_at),
             "problem": problem and problem.as_dict(),
         }
 
@@ -159,37 +179,47 @@ class Membership:
         if self._asking is not None:
             self._asking.cancel()
             await asyncio.wait([self._asking])
-        if self._kept is not None and self._kept.confirmed_at > self._saved_at > 0:
+        # `_saved_at` is 0 if the team's node has confirmed nothing since this node started.
+        if self._stored_rules is not None and self._stored_rules.confirmed_at > self._saved_at > 0:
             with contextlib.suppress(DpipError):
-                await asyncio.to_thread(self._teams.confirm, self._kept.confirmed_at)
+                await asyncio.to_thread(self._teams.confirm, self._stored_rules.confirmed_at)
 
     async def _ask(self, news: RulesAnswer | None) -> None:
+        """Update the rules. A failure is not raised, but kept as `_problem`."""
         began = time.monotonic()
         try:
             await self._update(news)
         except DpipError as error:
+            # Once for each kind of failure, or a laptop on a train would log it all day.
             if self._problem is None or self._problem.slug != error.slug:
                 log.warning("%s", error.message)
             self._problem = error
         else:
             self._problem = None
         was_slow = time.monotonic() - began > self._timeouts.team_rules_after_silence
-        self._is_silent, self._asked_at = was_slow and not self._client.is_connected, time.time()
+        # A quick failure, such as a refused connection, delays nobody, and is no silence.
+        self._is_silent = was_slow and not self._client.is_connected
+        self._asked_at = time.time()
 
     async def _update(self, news: RulesAnswer | None) -> None:
-        kept, now = self._kept, time.time()
+        """Apply new rules or confirm the stored ones, and answer the team's `who-has`."""
+        kept, now = self._stored_rules, time.time()
         answer: Answer | None = news
+        # News counts only if it is newer: another question may have overtaken the open one.
         if news is None or kept is None or news.serial <= kept.serial:
             answer = await self._client.ask(AskRules(kept.serial if kept else None, self._machine))
         if isinstance(answer, RulesAnswer):
             await asyncio.to_thread(keep_rules, self._teams, self._client.invitation, answer)
             await self._apply()
-            self._kept, self._saved_at = KeptRules(answer.serial, now), now
+            self._stored_rules, self._saved_at = KeptRules(answer.serial, now), now
         elif kept is not None:
-            self._kept = KeptRules(kept.serial, now)
+            self._stored_rules = KeptRules(kept.serial, now)
+            # The rules are confirmed every few seconds, which is too often to write to disk.
             if abs(now - self._saved_at) > SAVE_INTERVAL:
                 self._saved_at = now
                 await asyncio.to_thread(self._teams.confirm, now)
-        for subject in answer.subjects if isinstance(answer, CopiesWanted) else ():
-            copies = await self._copies(Subject.parse(subject))
-            await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))
+        if isinstance(answer, CopiesWanted):
+            # The team's node cannot reach a member, so its question comes as an answer.
+            for subject in answer.subjects:
+                copies = await self._copies(Subject.parse(subject))
+                await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))
