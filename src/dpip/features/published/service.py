@@ -13,7 +13,7 @@ from dpip.features.peers.news.index_heads import IndexHeads
 from dpip.features.published import content_routing, ipfs_content
 from dpip.features.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.features.published.indexes import ipns_names
-from dpip.features.published.keep_tasks import KEEP_INTERVAL, Keeping
+from dpip.features.published.keep_tasks import KEEP_INTERVAL, KeeperTasks
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.layer import FollowedLayer
 from dpip.features.published.republish import RENEWAL_INTERVAL, renew
@@ -49,7 +49,7 @@ class PublishedService(Service):
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
         self.followed = FollowedLayer(core, graph)
-        self._keeping = Keeping()
+        self._keeping = KeeperTasks()
         self.heads = IndexHeads(
             ipfs_content.records(settings),
             lambda: head_names(self.followed.following.settings),
