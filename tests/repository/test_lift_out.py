@@ -29,7 +29,7 @@ def lift(into: Path) -> None:
         shutil.copy(ROOT / "tests" / name, into / "tests" / name)
     shutil.copy(ROOT / "koinode/tests/loopback_only.py", into)
     for path in into.rglob("*.py"):
-        text = re.sub(r"\bdpip\.system\b", f"{NAME}_system", path.read_text("utf-8"))
+        text = re.sub(r"\bdpip\.base\.system\b", f"{NAME}_system", path.read_text("utf-8"))
         path.write_text(re.sub(r"\bdpip([./])ipfs\b", NAME, text), "utf-8")
     (into / "pytest.ini").write_text(
         "[pytest]\nmarkers =\n  full: \n  long: \n  outside: \n", "utf-8"
