@@ -11,7 +11,7 @@ from tests.contract.make_home import HERE, WHOLE, fetch
 from tests.node.nodes import dpip, node
 from tests.waiting import until
 
-from dpip.ipfs.database import DatabaseFormat, connect
+from dpip.base.system.databases import DatabaseFormat, connect
 from dpip.store.backup import restore
 
 pytestmark = pytest.mark.process

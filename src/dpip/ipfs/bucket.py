@@ -42,9 +42,10 @@ from filelock import FileLock
 from obstore.exceptions import BaseError
 from obstore.store import from_url
 
+from dpip.base.system.files import write_atomically
+
 from .disk.archive_store import LocalArchives, RemoteStoreError, StoredArchive, check_names
 from .errors import InvalidArgument
-from .names.records import write_atomically
 from .unixfs.importer import FileHasher
 
 if TYPE_CHECKING:

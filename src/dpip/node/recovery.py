@@ -10,9 +10,9 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dpip.base.system.databases import rename_damaged, salvage
 from dpip.client.ipc.process import home_lock
 from dpip.home import Home, disk_errors
-from dpip.ipfs.database import rename_damaged, salvage
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases

@@ -1,6 +1,6 @@
 """Open the SQLite databases of a home, and map SQLite errors to dpip errors.
 
-`dpip.ipfs.database` creates, replaces and salvages database files.
+`dpip.base.system.databases` creates, replaces and salvages database files.
 """
 
 from __future__ import annotations
@@ -10,9 +10,8 @@ import sqlite3
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
+from dpip.base.system import databases
 from dpip.home import from_os, prepare
-from dpip.ipfs import database
-from dpip.ipfs.errors import NewerFormat, OlderFormat
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -45,7 +44,7 @@ class DatabaseBusy(DpipError):
 
 
 def open_database(
-    path: Path, format_: database.DatabaseFormat, *, repair: bool = True, synchronous: str = "FULL"
+    path: Path, format_: databases.DatabaseFormat, *, repair: bool = True, synchronous: str = "FULL"
 ) -> tuple[sqlite3.Connection, Path | None]:
     """Open or create a database; also return the new path of a damaged one that was replaced.
 
@@ -55,11 +54,11 @@ def open_database(
     try:
         prepare(path.parent)
         if not repair:
-            return database.connect(path, format_, synchronous=synchronous), None
-        connection, aside = database.connect_or_replace(path, format_, synchronous=synchronous)
-    except NewerFormat as error:
+            return databases.connect(path, format_, synchronous=synchronous), None
+        connection, aside = databases.connect_or_replace(path, format_, synchronous=synchronous)
+    except databases.FormatTooNew as error:
         raise DatabaseTooNew(str(error)) from None
-    except OlderFormat as error:
+    except databases.FormatTooOld as error:
         raise HomeTooOld(str(error)) from None
     except sqlite3.Error as error:
         raise from_sqlite(error, path) from None
@@ -72,15 +71,15 @@ def open_database(
 
 def handle_sqlite_error(error: sqlite3.Error, path: Path) -> DpipError:
     """Map an error like `from_sqlite`, and have a damaged database replaced at the next start."""
-    if database.is_damage(error):
-        database.mark_damaged(path)
+    if databases.is_damage(error):
+        databases.mark_damaged(path)
     return from_sqlite(error, path)
 
 
 def from_sqlite(error: sqlite3.Error, path: Path) -> DpipError:
     """Return the DpipError for an SQLite error of the database at `path`."""
     code: Any = getattr(error, "sqlite_errorcode", 0) & 0xFF
-    if database.is_full(error, path):
+    if databases.is_full(error, path):
         return DiskFull(f"no room left for {path}")
     if code in {sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR}:
         return HomeNotWritable(f"cannot write {path}: {error}")

@@ -18,8 +18,8 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
+from dpip.base.system.databases import DatabaseFormat
 from dpip.home import STATE_FORMAT, Home, protect
-from dpip.ipfs.database import DatabaseFormat
 from dpip.simple.routing import PRIVATE, add_team_routes
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 

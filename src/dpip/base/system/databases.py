@@ -1,14 +1,235 @@
-"""Replacing a SQLite database that other processes are reading."""
+"""SQLite files with format versions and recovery from damage.
+
+The format version is the file's `PRAGMA user_version`. Formats without an upgrade are refused. A
+damaged file is renamed, never deleted, and its readable rows are copied into a new one.
+"""
 
 from __future__ import annotations
 
+import contextlib
+import os
+import shutil
 import sqlite3
 import sys
-from contextlib import closing
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from .files import FULL_SYNC, rename_new, sync
+
 if TYPE_CHECKING:
-    from pathlib import Path
+    from collections.abc import Callable, Iterator
+
+BUSY_SECONDS = 60.0
+MIN_FREE_BYTES = 2**17
+"""Free disk space that SQLite needs to open a database."""
+
+
+class FormatTooNew(Exception):
+    """A database was written by a newer version, in a format that this version cannot read."""
+
+
+class FormatTooOld(Exception):
+    """A database was written by an older version, in a format that this one no longer reads."""
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseFormat:
+    """Format of a database file.
+
+    `schema` returns the SQL statements that fill a new file. `tables` are rescued when the file is
+    damaged. Without `has_log`, the file has a rollback journal in place of a write-ahead log.
+    `upgrade` is the SQL that brings a file of the version before this one up to date, if any does.
+    """
+
+    version: int
+    schema: Callable[[], str]
+    tables: tuple[str, ...] = ()
+    has_log: bool = True
+    upgrade: str = ""
+
+    @property
+    def journal_mode(self) -> str:
+        """The value of SQLite's `PRAGMA journal_mode`."""
+        return "WAL" if self.has_log else "DELETE"
+
+
+def connect(
+    path: Path, format_: DatabaseFormat, *, synchronous: str = "FULL"
+) -> sqlite3.Connection:
+    """Open or create a database. Raises FormatTooNew, FormatTooOld and sqlite3.Error.
+
+    Reads only a few pages, whatever the file's size, so damage elsewhere is found later.
+    """
+    if not path.exists():
+        _create(path, format_)
+    database = sqlite3.connect(
+        path, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False
+    )
+    try:
+        database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
+        database.execute(f"PRAGMA synchronous={synchronous}")
+        database.execute(FULL_SYNC)
+        if _version(database) != format_.version:
+            _create_or_refuse(database, path, format_)
+        for table in format_.tables:
+            if not columns(database, table):
+                raise _incomplete(table)
+            database.execute(f"SELECT 1 FROM {table} LIMIT 1").fetchone()
+    except BaseException:
+        database.close()
+        raise
+    return database
+
+
+def connect_or_replace(
+    path: Path, format_: DatabaseFormat, *, synchronous: str = "FULL"
+) -> tuple[sqlite3.Connection, Path | None]:
+    """Open a database as `connect` does. If it is damaged, copy its rows into a new one.
+
+    Returns the connection, and the path of the renamed damaged file or None.
+    """
+    mark = _mark(path)
+    if not mark.exists():
+        try:
+            return connect(path, format_, synchronous=synchronous), None
+        except sqlite3.DatabaseError as error:
+            if not is_damage(error):
+                raise
+    renamed = rename_damaged(path)
+    database = connect(path, format_, synchronous=synchronous)
+    salvage(renamed, database, format_.tables)
+    mark.unlink(missing_ok=True)
+    return database, renamed
+
+
+def mark_damaged(path: Path) -> None:
+    """Make the next `connect_or_replace` replace the file, after reading it showed damage."""
+    with contextlib.suppress(OSError):
+        _mark(path).touch()
+
+
+def is_damage(error: sqlite3.Error) -> bool:
+    """Return whether an error means that the file is damaged or not a database."""
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    return code in {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}
+
+
+def is_full(error: sqlite3.Error, path: Path) -> bool:
+    """Return whether an error means that the database's disk is full."""
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    if code in {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN}:
+        # SQLite reports this if it cannot create its files next to the database.
+        with contextlib.suppress(OSError):
+            return shutil.disk_usage(path.parent).free < MIN_FREE_BYTES
+    return code == sqlite3.SQLITE_FULL
+
+
+def rename_damaged(path: Path) -> Path:
+    """Rename a database and its log or journal to an unused name, and return it."""
+    number = 1
+    while (renamed := path.with_name(f"{path.stem}.damaged-{number}{path.suffix}")).exists():
+        number += 1
+    for suffix in ("-wal", "-shm", "-journal", ""):
+        part = path.with_name(path.name + suffix)
+        if part.exists():
+            part.rename(renamed.with_name(renamed.name + suffix))
+    return renamed
+
+
+def columns(database: sqlite3.Connection, table: str) -> list[str]:
+    """Return the names of a table's columns, or an empty list if there is no such table."""
+    return [row[1] for row in database.execute(f"PRAGMA table_info({table})")]
+
+
+def _incomplete(table: str) -> sqlite3.DatabaseError:
+    error = sqlite3.DatabaseError(f"table {table} is missing")
+    error.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
+    return error
+
+
+def _mark(path: Path) -> Path:
+    return path.with_suffix(".damaged")
+
+
+def _create(path: Path, format_: DatabaseFormat) -> None:
+    """Create a database in a temporary file and link it into place: this syncs the disk once."""
+    handle, name = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}-")
+    os.close(handle)
+    scratch = Path(name)
+    try:
+        with contextlib.closing(sqlite3.connect(scratch, isolation_level=None)) as database:
+            database.execute("PRAGMA synchronous=OFF")
+            database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
+            _create_or_refuse(database, path, format_)
+        with scratch.open("rb+") as file:
+            sync(file.fileno())
+        with contextlib.suppress(OSError):
+            # Another process may have created it, or the file system has no hard links.
+            rename_new(scratch, path)
+    finally:
+        scratch.unlink(missing_ok=True)
+
+
+def _version(database: sqlite3.Connection) -> int:
+    return int(database.execute("PRAGMA user_version").fetchone()[0])
+
+
+def _create_or_refuse(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
+    """Create the tables of a new file, whose version is 0; upgrade or refuse an older one."""
+    database.execute("BEGIN IMMEDIATE")
+    try:
+        # Another process may have created them while this one waited.
+        version = _version(database)
+        if version > format_.version:
+            raise FormatTooNew(
+                f"{path} has format {version}, but this release reads formats up to"
+                f" {format_.version} only"
+            )
+        can_upgrade = bool(format_.upgrade) and version == format_.version - 1
+        if 0 < version < format_.version and not can_upgrade:
+            raise FormatTooOld(f"{path} has format {version}, which this release does not read")
+        if version < format_.version:
+            for statement in _statements(format_.upgrade if can_upgrade else format_.schema()):
+                database.execute(statement)
+            database.execute(f"PRAGMA user_version={format_.version}")
+    except BaseException:
+        if database.in_transaction:
+            database.execute("ROLLBACK")
+        raise
+    database.execute("COMMIT")
+
+
+def _statements(script: str) -> Iterator[str]:
+    """Yield the statements of a script. (`executescript` would commit the transaction first.)"""
+    statement = ""
+    for part in script.split(";"):
+        statement += part + ";"
+        if sqlite3.complete_statement(statement):
+            yield statement
+            statement = ""
+
+
+def salvage(damaged: Path, into: sqlite3.Connection, tables: tuple[str, ...]) -> None:
+    """Copy all readable rows; each table ends at its first unreadable page."""
+    with contextlib.closing(sqlite3.connect(damaged)) as source:
+        for table in tables:
+            with contextlib.suppress(sqlite3.DatabaseError):
+                _copy(table, source, into)
+
+
+def _copy(table: str, source: sqlite3.Connection, into: sqlite3.Connection) -> None:
+    names = ",".join(columns(into, table))
+    marks = ",".join("?" * len(names.split(",")))
+    insert = f"INSERT OR IGNORE INTO {table} ({names}) VALUES ({marks})"
+    into.execute("BEGIN")
+    try:
+        for row in source.execute(f"SELECT {names} FROM {table}"):
+            with contextlib.suppress(sqlite3.IntegrityError):
+                into.execute(insert, row)
+    finally:
+        into.execute("COMMIT")
 
 
 def replace_database(source: Path, target: Path) -> None:
@@ -21,7 +242,10 @@ def replace_database(source: Path, target: Path) -> None:
     except PermissionError:
         if sys.platform == "win32":
             # SQLite lets nobody rename its open files there. This is one transaction instead.
-            with closing(sqlite3.connect(source)) as new, closing(sqlite3.connect(target)) as old:
+            with (
+                contextlib.closing(sqlite3.connect(source)) as new,
+                contextlib.closing(sqlite3.connect(target)) as old,
+            ):
                 new.backup(old)
         else:
             raise

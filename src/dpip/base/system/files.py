@@ -24,6 +24,7 @@ elif sys.platform == "darwin":
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    import pathlib
     from collections.abc import Callable
     from typing import BinaryIO
 
@@ -178,6 +179,44 @@ def create(path: "Path", mode: int = 0o666) -> "BinaryIO":
         return os.open(name, flags, mode)
 
     return open(os.fspath(path), "xb", opener=opener)
+
+
+def write_atomically(
+    path: "pathlib.Path", data: bytes, mode: int = 0o644, *, only_new: bool = False
+) -> None:
+    """Write a file that is either complete or missing after a crash.
+
+    With `only_new`, raises FileExistsError if the file exists. If several processes write at the
+    same time, only one succeeds.
+    """
+    path.parent.mkdir(parents=True, exist_ok=True)
+    scratch = path.with_name(f".new-{os.urandom(8).hex()}")
+    try:
+        with create(scratch, mode) as file:
+            file.write(data)
+            file.flush()
+            sync(file.fileno())
+        scratch.chmod(mode)
+        if only_new:
+            _rename_if_new(scratch, path)
+        else:
+            replace(scratch, path)
+    except BaseException:
+        scratch.unlink(missing_ok=True)
+        raise
+
+
+def _rename_if_new(scratch: "pathlib.Path", path: "pathlib.Path") -> None:
+    """Rename a temporary file, unless the target exists. Raises FileExistsError."""
+    try:
+        rename_new(scratch, path)
+    except FileExistsError:
+        raise
+    except OSError:
+        # Without hard links, two processes that write at the same moment may both succeed.
+        if path.exists():
+            raise FileExistsError(str(path)) from None
+        scratch.replace(path)
 
 
 def is_private(path: "Path") -> bool:

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.base.system.databases import DatabaseFormat
 from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.rules import Action, Notice, Ruling
 from dpip.home import Home, prepare
-from dpip.ipfs.database import DatabaseFormat
 from dpip.store.sqlite import handle_sqlite_error, open_database
 
 if TYPE_CHECKING:

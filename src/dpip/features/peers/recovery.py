@@ -11,7 +11,7 @@ import sqlite3
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from dpip.ipfs.database import is_damage, rename_damaged
+from dpip.base.system.databases import is_damage, rename_damaged
 from koinode import RID, KoiError, KoiNetNode
 from koinode.cache import FILE_NAME
 from koinode.signing import PrivateKey

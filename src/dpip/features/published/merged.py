@@ -24,10 +24,10 @@ from urllib.parse import quote, unquote, urlsplit
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.system.files import write_atomically
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.protocols import FilteringFetcher
 from dpip.features.published.subscribed import SCHEME, NoHead
-from dpip.ipfs.names.records import write_atomically
 from dpip.simple.client.index_client import Fetched
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import Project, versions_of

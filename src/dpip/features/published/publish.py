@@ -22,13 +22,13 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.system.databases import DatabaseFormat
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published import tree
 from dpip.features.published.tree import PAGE, PROFILE, PublishedFile, RootPage, write_project
 from dpip.home import PUBLISHED_INDEX_FORMAT
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.codecs import dagpb
-from dpip.ipfs.database import DatabaseFormat
 from dpip.ipfs.names import ipns
 from dpip.ipfs.unixfs import hamt
 from dpip.ipfs.unixfs.directory import Directory

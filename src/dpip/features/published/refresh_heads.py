@@ -21,6 +21,7 @@ from filelock import FileLock, Timeout
 from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
+from dpip.base.system.files import write_atomically
 from dpip.base.system.processes import DETACHED
 from dpip.features.published.indexes import LINK, Subscription
 from dpip.features.published.ipfs_content import records
@@ -34,7 +35,6 @@ from dpip.ipfs.gateway.client import in_thread
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.ipfs.names.keys import parse_name
-from dpip.ipfs.names.records import write_atomically
 
 if TYPE_CHECKING:
     from dpip.ipfs.gateway.client import Remote

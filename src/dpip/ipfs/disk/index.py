@@ -14,8 +14,16 @@ import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from ..database import BUSY_SECONDS, DatabaseFormat, connect, is_full
-from ..errors import Damaged, Unavailable, Unwritable
+from dpip.base.system.databases import (
+    BUSY_SECONDS,
+    DatabaseFormat,
+    FormatTooNew,
+    FormatTooOld,
+    connect,
+    is_full,
+)
+
+from ..errors import Damaged, NewerFormat, OlderFormat, Unavailable, Unwritable
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -155,6 +163,10 @@ def store_errors(where: Path) -> Iterator[None]:
     """Convert errors of SQLite and the file system to exceptions of this package."""
     try:
         yield
+    except FormatTooNew as error:
+        raise NewerFormat(str(error)) from None
+    except FormatTooOld as error:
+        raise OlderFormat(str(error)) from None
     except sqlite3.DatabaseError as error:
         raise _of_sqlite(error, where) from None
     except OSError as error:

@@ -9,8 +9,9 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING
 
+from dpip.base.system.databases import rename_damaged
+
 from ..cid import CID, RAW
-from ..database import rename_damaged
 from ..errors import IpfsError
 from ..unixfs import nodes
 from ..unixfs.importer import Leaf

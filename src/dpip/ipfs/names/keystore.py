@@ -6,11 +6,11 @@ import contextlib
 import re
 from typing import TYPE_CHECKING
 
+from dpip.base.system.files import write_atomically
 from dpip.base.system.names import is_plain_name
 
 from ..errors import InvalidArgument, InvalidKey, NotFound
 from .keys import PrivateKey
-from .records import write_atomically
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

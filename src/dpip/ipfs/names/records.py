@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from typing import TYPE_CHECKING, Protocol
 
 from filelock import FileLock
 
-from dpip.base.system.files import create, rename_new, replace, sync
+from dpip.base.system.files import write_atomically
 
 from ..errors import InvalidRecord, NotFound
 from . import ipns
@@ -99,39 +98,3 @@ class DiskRecords:
         if too_many > 0:
             for path in sorted(others, key=lambda path: path.stat().st_mtime_ns)[:too_many]:
                 path.unlink()
-
-
-def _rename_new(scratch: Path, path: Path) -> None:
-    """Rename a temporary file, unless the target exists. Raises FileExistsError."""
-    try:
-        rename_new(scratch, path)
-    except FileExistsError:
-        raise
-    except OSError:
-        # Without hard links, two processes that write at the same moment may both succeed.
-        if path.exists():
-            raise FileExistsError(str(path)) from None
-        scratch.replace(path)
-
-
-def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, only_new: bool = False) -> None:
-    """Write a file that is either complete or missing after a crash.
-
-    With `only_new`, raises FileExistsError if the file exists. If several processes write at the
-    same time, only one succeeds.
-    """
-    path.parent.mkdir(parents=True, exist_ok=True)
-    scratch = path.with_name(f".new-{os.urandom(8).hex()}")
-    try:
-        with create(scratch, mode) as file:
-            file.write(data)
-            file.flush()
-            sync(file.fileno())
-        scratch.chmod(mode)
-        if only_new:
-            _rename_new(scratch, path)
-        else:
-            replace(scratch, path)
-    except BaseException:
-        scratch.unlink(missing_ok=True)
-        raise

@@ -9,8 +9,8 @@ from __future__ import annotations
 import secrets
 from typing import TYPE_CHECKING
 
+from dpip.base.system.databases import DatabaseFormat
 from dpip.home import CATALOG_FORMAT
-from dpip.ipfs.database import DatabaseFormat
 from dpip.store.catalog import triggers
 from dpip.store.sqlite import open_database
 

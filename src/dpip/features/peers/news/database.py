@@ -10,8 +10,8 @@ import sqlite3
 import threading
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.system.databases import DatabaseFormat
 from dpip.home import PEER_DATABASE_FORMAT
-from dpip.ipfs.database import DatabaseFormat
 from dpip.store.sqlite import handle_sqlite_error, open_database
 
 if TYPE_CHECKING:
