@@ -25,15 +25,15 @@ from typing import TYPE_CHECKING
 from benchmarks.releases import SPANS, Release, fetch
 from benchmarks.report import Row, print_rows
 
-from dpip.ipfs.archive import recipe
-from dpip.ipfs.archive.encoders import Search
 from dpip.ipfs.disk import frames, size_limit
 from dpip.ipfs.disk.archives import Archive, Archives
-from dpip.ipfs.disk.collect import collect
-from dpip.ipfs.disk.compact import compact
+from dpip.ipfs.disk.compaction import compact
+from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.store import DiskBlockstore, group_blocks
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.recipes import recipe
+from dpip.ipfs.recipes.encoders import Search
 from dpip.ipfs.unixfs.chunkers import Splitter, chunker
+from dpip.ipfs.unixfs.traverse import walk
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -22,13 +22,13 @@ from benchmarks.report import Row, alternate, print_rows
 from tests.ipfs import kubo as scratch
 from tests.programs import directory as peers_directory
 
-from dpip.ipfs import car, traverse
+from dpip.ipfs import car, ipns
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.store import DiskBlockstore
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.names.keystore import Keystore
-from dpip.ipfs.names.records import DiskRecords
+from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.ipns.keystore import Keystore
+from dpip.ipfs.ipns.record_stores import DiskRecords
+from dpip.ipfs.unixfs import traverse
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher
 from dpip.ipfs.unixfs.tree import Importer

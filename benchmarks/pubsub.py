@@ -22,9 +22,9 @@ from benchmarks.report import Row, print_rows
 from tests.ipfs.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
 
+from dpip.ipfs import ipns
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

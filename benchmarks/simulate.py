@@ -41,10 +41,10 @@ from dpip.features.mirror.sync.queue import SyncQueue, coverage
 from dpip.features.mirror.sync.sync import Sync
 from dpip.features.published.publish import ProjectChange, Publisher
 from dpip.features.published.tree import PublishedFile
+from dpip.ipfs.archive.store import LocalArchives
 from dpip.ipfs.cid import CID
-from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.ipfs.disk.store import DiskBlockstore
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.wrappers import BlockstoreWrapper
 from dpip.store.catalog.catalog import Catalog
 

@@ -46,7 +46,7 @@ from dpip.features.web.lazy import WEB_PATHS, LazyWebPages
 from dpip.features.web.site import WebSite
 from dpip.features.web.visitors import identify
 from dpip.ipfs.gateway.server import GatewayServer
-from dpip.ipfs.names.dnslink import DnsLinks
+from dpip.ipfs.ipns.dnslink import DnsLinks
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess

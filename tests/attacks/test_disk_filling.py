@@ -12,8 +12,8 @@ from tests.features.peers.processes import rid
 from tests.node.nodes import node
 from tests.waiting import until
 
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs import ipns
+from dpip.ipfs.ipns.keys import PrivateKey
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -17,7 +17,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.ipfs.cid import CID, RAW
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.store.content_store import maintain, opened
 
 pytestmark = pytest.mark.process

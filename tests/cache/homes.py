@@ -16,7 +16,7 @@ from dpip.cache.pages.cache import PageCache
 from dpip.cache.pages.clients import NodeClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.writes import PageWrites
-from dpip.ipfs.disk.archive_store import LocalArchives
+from dpip.ipfs.archive.store import LocalArchives
 from dpip.simple.page import Freshness, PageRequest, Purpose
 from dpip.simple.render import render
 from dpip.store.catalog.catalog import Catalog

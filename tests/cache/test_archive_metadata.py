@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from tests.systems import needs_limits
 
 from dpip.cache.files.archive_metadata import NotAWheel, read_remote_metadata, read_wheel_metadata
+from dpip.ipfs.archive.store import local_archive
 from dpip.ipfs.archive.zips import TAIL
-from dpip.ipfs.disk.archive_store import local_archive
 from dpip.simple.repository import FileUnreadable
 
 if sys.platform != "win32":

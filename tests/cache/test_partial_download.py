@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dpip.cache.files.partial_download import PartialDownload
-from dpip.ipfs.disk.archive_store import local_archive
+from dpip.ipfs.archive.store import local_archive
 from dpip.simple.repository import FileUnreadable
 from dpip.simple.server.responses import status_of
 

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from tests.simple.fixture_index import sdist
 
 from dpip.cache.files.archive_metadata import NotAnSdist, read_pkg_info
-from dpip.ipfs.disk.archive_store import local_archive
+from dpip.ipfs.archive.store import local_archive
 from dpip.simple import archive_metadata
 
 INFO = b"Metadata-Version: 2.1\nName: a\nLicense: MIT\n"

@@ -12,7 +12,7 @@ import pytest
 from tests.simple.fixture_index import Archive, wheel
 
 from dpip.cli import main
-from dpip.ipfs.disk.archive_store import LocalArchives
+from dpip.ipfs.archive.store import LocalArchives
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
 from dpip.store.catalog.catalog import Catalog

@@ -22,16 +22,16 @@ from typing import Literal
 
 from tests.ipfs.archive import crafted, made
 
-from dpip.ipfs import car, multibase, varint
-from dpip.ipfs.archive import gzips, importer, plan, rebuild, tars, zips
+from dpip.ipfs import car, ipns, multibase, varint
+from dpip.ipfs.archive import gzips, tars, zips
 from dpip.ipfs.archive.inflate import Budget, DecompressedStream
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagcbor, dagpb
 from dpip.ipfs.disk import frames
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.recipes import exporter, importer, plan
 from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs import nodes as unixfs
 from dpip.ipfs.unixfs.directory import Directory
@@ -131,7 +131,7 @@ def _there_and_back(data: bytes) -> None:
     store = MemoryBlockstore()
     found = importer.take_apart(memoryview(data), lambda block: store.put([block]))
     out = bytearray()
-    rebuild.rebuild(store.get, found.cid, out.extend)
+    exporter.rebuild(store.get, found.cid, out.extend)
     assert out == data
 
 
@@ -164,7 +164,7 @@ def _recipe(name: str, archive: bytes) -> Reader:
         for victim in apart[-6:]:
             store = MemoryBlockstore([*apart, Block(victim.cid, data)])
             with contextlib.suppress(IpfsError):
-                rebuild.rebuild(store.get, root, len)
+                exporter.rebuild(store.get, root, len)
 
     return Reader(name, [block.data for block in apart[-6:]], read)
 

@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
+from dpip.ipfs import ipns
+from dpip.ipfs.archive.store import StoredArchive, _is_filename, check_names
 from dpip.ipfs.cid import CID
-from dpip.ipfs.disk.archive_store import StoredArchive, _is_filename, check_names
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.records import RecordStore
+from dpip.ipfs.ipns.record_stores import RecordStore
 
 
 class MemoryArchives:

@@ -13,9 +13,9 @@ from tests.ipfs.archive.made import wheel
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
 from tests.ipfs.s3 import S3Server, s3_server
 
-from dpip.ipfs.bucket import BucketArchives, connect
+from dpip.ipfs.archive.bucket import BucketArchives, connect
+from dpip.ipfs.archive.store import ArchiveStore, RemoteStoreError
 from dpip.ipfs.disk import leaves
-from dpip.ipfs.disk.archive_store import ArchiveStore, RemoteStoreError
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.errors import InvalidArgument

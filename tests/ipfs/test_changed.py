@@ -5,9 +5,9 @@ from hypothesis import strategies as st
 
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
-from dpip.ipfs.traverse import changed_entries
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs.unixfs.traverse import changed_entries
 
 SMALL = UNIXFS_V1_2025.__class__(
     "small", 1, "size-1024", raw_leaves=True, max_links=4, hamt_threshold=300

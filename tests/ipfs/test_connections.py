@@ -17,7 +17,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from dpip.ipfs.connections import ConnectionPool, HttpRequest
+from dpip.ipfs.remote.connections import ConnectionPool, HttpRequest
 
 NAME = "neighbour.example"
 

@@ -5,12 +5,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests import programs
 
+from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID
 from dpip.ipfs.codecs import dagcbor
 from dpip.ipfs.codecs.protobuf import blob, number
 from dpip.ipfs.errors import InvalidCid, InvalidKey, InvalidRecord, IpfsError
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey, PublicKey, parse_name
+from dpip.ipfs.ipns.keys import PrivateKey, PublicKey, parse_name
 
 KEY = PrivateKey.from_seed(bytes(range(32)))
 NOW = 1_800_000_000 * ipns.SECOND + 123_456_789

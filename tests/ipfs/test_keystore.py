@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from dpip.ipfs.errors import InvalidArgument, NotFound
-from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.names.keystore import SELF, Keystore
+from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.ipns.keystore import SELF, Keystore
 
 
 def test_concurrent_first_use_creates_one_key(tmp_path: Path) -> None:

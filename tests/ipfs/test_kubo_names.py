@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey, parse_name
+from dpip.ipfs import ipns
+from dpip.ipfs.ipns.keys import PrivateKey, parse_name
 
 if TYPE_CHECKING:
     from tests.ipfs.kubo import Kubo

@@ -13,11 +13,11 @@ from tests.ipfs.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
 from tests.waiting import until
 
+from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound, Unavailable
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.kubo.follow import NameFollower
 from dpip.ipfs.kubo.http import RpcError
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dpip.ipfs import car, traverse
+from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import InvalidBlock, IpfsError, LimitExceeded
-from dpip.ipfs.unixfs import dag, files, hamt, nodes
+from dpip.ipfs.unixfs import dag, files, hamt, nodes, traverse
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 import pytest
 from tests.ipfs.in_memory import MemoryRecords, has_record
 
+from dpip.ipfs import ipns
 from dpip.ipfs.errors import InvalidRecord, NotFound
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.names.records import DiskRecords, RecordStore
+from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.ipns.record_stores import DiskRecords, RecordStore
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -68,7 +68,7 @@ class TestDiskRecords(RecordStoreConformance):
     def test_only_the_newest_guest_records_are_kept(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr("dpip.ipfs.names.records.MAX_GUESTS", 3)
+        monkeypatch.setattr("dpip.ipfs.ipns.record_stores.MAX_GUESTS", 3)
         records, expires = DiskRecords(tmp_path), NOW + ipns.DEFAULT_LIFETIME
         own, *guests = [PrivateKey.from_seed(bytes([number]) * 32) for number in range(7)]
         signed = {key: ipns.create(key, "/ipfs/bafkqaaa", sequence=1, expires=expires).raw

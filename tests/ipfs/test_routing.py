@@ -8,9 +8,9 @@ import pytest
 from tests.ipfs.gateway.asking import KEY, World
 from tests.ipfs.gateway.asking import world as make
 
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.routing import DelegatedRouter, RoutingPeer
+from dpip.ipfs import ipns
+from dpip.ipfs.gateway.routing import DelegatedRouter, RoutingPeer
+from dpip.ipfs.ipns.keys import PrivateKey
 
 PEER = PrivateKey.from_seed(b"p" * 32).name.encode("k")
 ADDRESSES = ("/ip4/127.0.0.1/tcp/4747/http", "/dns4/localhost/tcp/4443/tls/http")

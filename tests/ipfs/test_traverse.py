@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.traverse import difference, walk
 from dpip.ipfs.unixfs.directory import Directory
+from dpip.ipfs.unixfs.traverse import difference, walk
 
 
 def put(store: MemoryBlockstore, data: bytes) -> CID:

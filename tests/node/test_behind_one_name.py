@@ -116,8 +116,8 @@ def test_two_nodes_with_one_key_behind_one_address(tmp_path: Path) -> None:
 
 def _the_other_hears_of_the_head(a: AnyNode, head: dict[str, Any]) -> None:
     """Both have the same head, so either may answer."""
-    from dpip.ipfs.names import ipns
-    from dpip.ipfs.names.keys import parse_name
+    from dpip.ipfs import ipns
+    from dpip.ipfs.ipns.keys import parse_name
 
     name = parse_name(head["name"])
     path = f"{a.url}/ipns/{head['name']}?format=ipns-record"

@@ -9,7 +9,7 @@ from tests.features.mirror.syncing import sync
 from tests.simple.fixture_index import FixtureIndex, Switches, sdist, wheel
 
 from dpip.features.mirror import mirror
-from dpip.ipfs.disk.archive_store import LocalArchives
+from dpip.ipfs.archive.store import LocalArchives
 from dpip.simple import json_codec
 from dpip.store.catalog.catalog import Catalog
 

@@ -12,7 +12,7 @@ from tests.ipfs.s3 import s3_server
 from tests.node.nodes import node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.ipfs.bucket import connect
+from dpip.ipfs.archive.bucket import connect
 from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.full

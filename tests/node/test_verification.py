@@ -19,7 +19,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.base.errors import UsageError
 from dpip.features.mirror import verification
 from dpip.features.mirror.check import verify as scan
-from dpip.ipfs.disk.archive_store import LocalArchives
+from dpip.ipfs.archive.store import LocalArchives
 from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload

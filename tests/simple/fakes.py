@@ -14,7 +14,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp
 from tests.simple.asking import monitored
 
-from dpip.ipfs.disk.archive_store import local_archive
+from dpip.ipfs.archive.store import local_archive
 from dpip.node.access.policy import Access, Route
 from dpip.node.routing import router
 from dpip.simple.model import Project, ProjectEntry

@@ -11,7 +11,7 @@ from tests.ipfs.disk.conftest import path_of
 
 from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.ipfs import errors
-from dpip.ipfs.disk.archive_store import LocalArchives as Whole
+from dpip.ipfs.archive.store import LocalArchives as Whole
 from dpip.node.maintenance.schedule import arguments
 from dpip.settings import Settings
 from dpip.store.content_store import (

@@ -44,8 +44,8 @@ from dpip.store.databases import Databases
 if TYPE_CHECKING:
     from collections.abc import Collection, Container, Iterable, Iterator
 
+    from dpip.ipfs.archive.store import ArchiveStore
     from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.ipfs.disk.archives import Archives as Contents
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings

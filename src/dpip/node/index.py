@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from dpip.features.published.followed import FollowedIndexes, Urls
     from dpip.features.team.sources import TeamIndex
-    from dpip.ipfs.connections import Dial
+    from dpip.ipfs.remote.connections import Dial
     from dpip.ipfs.unixfs.files import Extent
     from dpip.settings import Settings
     from dpip.store.stores import Stores

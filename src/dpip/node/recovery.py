@@ -22,7 +22,7 @@ from dpip.store.state import TABLES, State, StateLost
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.ipfs.disk.archive_store import StoredArchive
+    from dpip.ipfs.archive.store import StoredArchive
 
 
 @dataclass(frozen=True, slots=True)

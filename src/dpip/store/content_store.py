@@ -21,13 +21,12 @@ from dpip import settings
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, UsageError
 from dpip.base.system.files import REMOVED
 from dpip.home import Home, disk_errors, prepare
-from dpip.ipfs.archive.encoders import Search
+from dpip.ipfs.archive.store import LocalArchives, RemoteStoreError, SharedArchiveStore
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk import size_limit as limits
-from dpip.ipfs.disk.archive_store import LocalArchives, RemoteStoreError, SharedArchiveStore
 from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.compact import compact
-from dpip.ipfs.disk.reindex import reindex
+from dpip.ipfs.disk.compaction import compact
+from dpip.ipfs.disk.lost_index import reindex
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.errors import (
     ContentMismatch,
@@ -40,6 +39,7 @@ from dpip.ipfs.errors import (
     Unavailable,
     Unwritable,
 )
+from dpip.ipfs.recipes.encoders import Search
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import prefetched_hashes
 from dpip.store.sqlite import DatabaseTooNew
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
-    from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive.store import ArchiveStore, StoredArchive
     from dpip.ipfs.disk.archives import Archive
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
@@ -152,7 +152,7 @@ def open_archives(home: Path) -> ArchiveStore:
 
 def _open_bucket(root: Path, url: str) -> ArchiveStore:
     try:
-        from dpip.ipfs.bucket import BucketArchives  # noqa: PLC0415 - an extra
+        from dpip.ipfs.archive.bucket import BucketArchives  # noqa: PLC0415 - an extra
 
         return BucketArchives(root, url)
     except ImportError as error:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import IO
 
-    from dpip.ipfs.disk.archive_store import StoredArchive
+    from dpip.ipfs.archive.store import StoredArchive
     from dpip.store.catalog.file_records import FileRecord
 
 PIECE = 2**20

@@ -13,8 +13,8 @@ from dpip.base.http.errors import Unreachable
 from dpip.base.http.transport import Transport
 from dpip.base.system.names import is_plain_name
 from dpip.base.unpack import unpack_tar
+from dpip.ipfs.archive.store import LocalArchives
 from dpip.ipfs.blockstore import MemoryBlockstore
-from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.ipfs.errors import InvalidArgument, InvalidPath
 from dpip.ipfs.unixfs import tree
 from dpip.ipfs.unixfs.directory import Directory

@@ -19,7 +19,7 @@ from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
 from tests.waiting import until
 
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.store import content_store
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]

@@ -17,9 +17,9 @@ from dpip.features.peers.news.index_heads import IndexHeads, head_contents, read
 from dpip.features.peers.news.records import BadClaim
 from dpip.features.peers.news.rids import IpnsName
 from dpip.features.peers.news.trust import Trust, TrustPolicy
+from dpip.ipfs import ipns
 from dpip.ipfs.errors import IpfsError, NotFound
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey, parse_name
+from dpip.ipfs.ipns.keys import PrivateKey, parse_name
 from koinode import Bundle, Event, EventType, KoiNetNode, NodeInterface
 from koinode.processor.default_handlers import coordinator_handlers
 from koinode.testing import Ring
@@ -27,7 +27,7 @@ from koinode.testing import Ring
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.ipfs.names.ipns import Record
+    from dpip.ipfs.ipns.records import Record
 
 pytestmark = pytest.mark.process
 

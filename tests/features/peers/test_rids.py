@@ -4,7 +4,7 @@ import pytest
 
 from dpip.features.peers.news.rids import IpnsName, PypiFile, PypiProject, project_of
 from dpip.ipfs.cid import LIBP2P_KEY
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 from koinode import RID
 from koinode.errors import InvalidRid
 

@@ -6,7 +6,7 @@ import pytest
 
 from dpip.base.errors import UsageError
 from dpip.features.published.indexes import Subscription
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 
 NAME = PrivateKey.from_seed(bytes(32)).name.encode("k")
 ROOT = "bafybeiczsscdsbs7ffqz55asqdf3smv6klcw3gofszvwlyarci47bgf354"

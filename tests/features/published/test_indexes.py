@@ -28,15 +28,15 @@ from dpip.features.published.indexes import (
     state_path,
 )
 from dpip.features.published.publish import ProjectChange, project_changes
-from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.ipfs.disk.collect import collect
+from dpip.ipfs import ipns
+from dpip.ipfs.archive.store import LocalArchives
+from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.names.records import DiskRecords
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.ipns.record_stores import DiskRecords
 from dpip.ipfs.unixfs import dag
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord

@@ -14,9 +14,9 @@ from tests.ipfs.conformance.archive_store import put
 from tests.node.nodes import dpip, node
 
 from dpip.features.published.content_routing import own_provider
+from dpip.ipfs import ipns
 from dpip.ipfs.disk import size_limit
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.settings import Settings
 from dpip.store.content_store import opened
 

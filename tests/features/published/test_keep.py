@@ -13,7 +13,7 @@ from dpip.features.published.tree import PROFILE, PublishedFile, put_file, write
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.disk.archives import PIN
-from dpip.ipfs.disk.collect import collect
+from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import PARTIAL, Pins
 from dpip.ipfs.errors import NotFound

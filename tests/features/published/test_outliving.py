@@ -19,11 +19,11 @@ from tests.waiting import until
 
 from dpip.client.ipc.process import read_record
 from dpip.home import Home
+from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID
+from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.ipns.record_stores import DiskRecords
 from dpip.ipfs.kubo.rpc import Kubo
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.names.records import DiskRecords
 
 if TYPE_CHECKING:
     import subprocess

@@ -17,7 +17,7 @@ from dpip.features.mirror.published_index import publish
 from dpip.features.published import ipfs_content
 from dpip.ipfs import car
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.content_store import opened

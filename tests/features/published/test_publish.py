@@ -8,13 +8,13 @@ import pytest
 from dpip.features.published import publish
 from dpip.features.published.publish import ProjectChange, Publisher
 from dpip.features.published.tree import PublishedFile, put_file
+from dpip.ipfs import ipns
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.dag import resolve
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple.model import File, Project
 
 LIFETIME = ipns.DEFAULT_LIFETIME

@@ -13,12 +13,12 @@ from tests.features.published.test_following import ask, run
 from tests.ports import free_port
 
 from dpip.features.published.tree import put_file
+from dpip.ipfs import ipns
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.unixfs.directory import Directory
+from dpip.ipfs.unixfs.traverse import walk
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -12,10 +12,10 @@ from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import state_path
 from dpip.features.published.publish import Publisher
 from dpip.features.published.republish import renew
+from dpip.ipfs import ipns
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.settings import Settings
 
 if TYPE_CHECKING:

@@ -33,12 +33,12 @@ from dpip.home import Home
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
-from dpip.ipfs.disk.collect import collect
+from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
-from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.ipfs.unixfs.tree import Importer
 from dpip.ipfs.unixfs.tree import write as write_tree
 from dpip.simple.filenames import project_from_filename

@@ -11,9 +11,9 @@ from dpip.base.errors import DpipError
 from dpip.features.published.publish import ProjectChange, PublishedHead, Publisher
 from dpip.features.published.subscribed import PublishedIndex
 from dpip.features.published.tree import PublishedFile, put_file
+from dpip.ipfs import ipns
 from dpip.ipfs.blockstore import MemoryBlockstore
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.simple.model import File, Project
 from dpip.simple.repository import (
     FileNotFound,

@@ -9,9 +9,9 @@ import tarfile
 import zipfile
 from collections.abc import Callable, Mapping
 
-from dpip.ipfs.archive.importer import ImportResult, take_apart
-from dpip.ipfs.archive.rebuild import rebuild
 from dpip.ipfs.blockstore import MemoryBlockstore
+from dpip.ipfs.recipes.exporter import rebuild
+from dpip.ipfs.recipes.importer import ImportResult, take_apart
 
 Files = Mapping[str, bytes]
 

@@ -10,8 +10,8 @@ import pytest
 from tests import programs
 from tests.ipfs.archive import made
 
-from dpip.ipfs.archive import encoders
-from dpip.ipfs.archive.encoders import Search, reproduces
+from dpip.ipfs.recipes import encoders
+from dpip.ipfs.recipes.encoders import Search, reproduces
 
 pytestmark = pytest.mark.process
 

@@ -14,9 +14,9 @@ import pytest
 from tests.ipfs.archive import made
 
 from dpip.ipfs.archive import zips
-from dpip.ipfs.archive.importer import take_apart
 from dpip.ipfs.archive.inflate import Budget, inflate
 from dpip.ipfs.errors import InvalidArchive
+from dpip.ipfs.recipes.importer import take_apart
 
 
 def refused(archive: bytes, match: str | None = None) -> None:

@@ -11,12 +11,12 @@ import pytest
 from tests.ipfs.archive import made
 from zlib_ng import zlib_ng
 
-from dpip.ipfs.archive import content, recipe
-from dpip.ipfs.archive.importer import take_apart
-from dpip.ipfs.archive.rebuild import read_about, rebuild
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import ContentMismatch, InvalidArchive, NotFound, Unavailable
+from dpip.ipfs.recipes import content, recipe
+from dpip.ipfs.recipes.exporter import read_about, rebuild
+from dpip.ipfs.recipes.importer import take_apart
 
 
 def members(store: MemoryBlockstore, cid: CID) -> dict[str, bytes]:
@@ -141,7 +141,7 @@ def test_rebuild_reports_a_missing_block() -> None:
 def test_rebuild_detects_a_changed_encoder(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    from dpip.ipfs.archive import encoders
+    from dpip.ipfs.recipes import encoders
 
     store, imported = made.round_trip(made.wheel(level=6))
     monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.Zlib(1))
@@ -178,7 +178,7 @@ def test_import_is_deterministic() -> None:
 
 
 def test_known_streams_are_not_compressed_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    from dpip.ipfs.archive.encoders import Search
+    from dpip.ipfs.recipes.encoders import Search
 
     proved: dict[bytes, str] = {}
     archive = memoryview(made.wheel())

@@ -13,12 +13,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.ipfs.archive import made
 
-from dpip.ipfs.archive import plan, spool
-from dpip.ipfs.archive.importer import take_apart
-from dpip.ipfs.archive.rebuild import rebuild
+from dpip.ipfs.archive import spool
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import InvalidArchive, IpfsError
+from dpip.ipfs.recipes import plan
+from dpip.ipfs.recipes.exporter import rebuild
+from dpip.ipfs.recipes.importer import take_apart
 
 PARTS = st.text(
     st.characters(exclude_characters="/\\\0", codec="utf-8"), min_size=1, max_size=12

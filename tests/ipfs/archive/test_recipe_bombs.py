@@ -8,13 +8,14 @@ from collections.abc import Callable
 
 import pytest
 
-from dpip.ipfs.archive import content, plan, recipe, spool
-from dpip.ipfs.archive import rebuild as rebuilding
-from dpip.ipfs.archive.rebuild import rebuild
+from dpip.ipfs.archive import spool
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import IpfsError
+from dpip.ipfs.recipes import content, plan, recipe
+from dpip.ipfs.recipes import exporter as rebuilding
+from dpip.ipfs.recipes.exporter import rebuild
 from dpip.ipfs.unixfs import nodes
 
 SIZE = 100_000

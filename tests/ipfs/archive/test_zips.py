@@ -9,10 +9,10 @@ from tests.ipfs.archive import made
 from tests.ipfs.archive.crafted import HONEST, LYING
 
 from dpip.ipfs.archive import zips
-from dpip.ipfs.archive.importer import take_apart
-from dpip.ipfs.archive.rebuild import rebuild
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.errors import InvalidArchive
+from dpip.ipfs.recipes.exporter import rebuild
+from dpip.ipfs.recipes.importer import take_apart
 
 FILES = {"a.py": b"a = 1\n" * 9, "b/c.py": b"c = 2\n"}
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dpip.ipfs.disk.archives import Archives
+from dpip.ipfs.disk.findings import FileFinding
 from dpip.ipfs.disk.fsck import check_archive, check_blocks
-from dpip.ipfs.findings import FileFinding
 
 
 def check(archives: Archives, *, repair: bool = False) -> list[FileFinding]:

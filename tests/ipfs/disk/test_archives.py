@@ -7,11 +7,11 @@ import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.disk.conftest import Adder, Clock, path_of
 
-from dpip.ipfs.archive import encoders
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.errors import NotFound
+from dpip.ipfs.recipes import encoders
 from dpip.ipfs.unixfs.importer import FileHasher
 
 WHEEL, SDIST = made.wheel(), made.sdist()
@@ -85,7 +85,7 @@ def test_verification_result_is_cached(
     size_limit.trim(archives, 0)
     archives.open(archive.sha256)
     clock.now += 1000
-    monkeypatch.setattr("dpip.ipfs.archive.rebuild.rebuild", lambda *_: pytest.fail("made again"))
+    monkeypatch.setattr("dpip.ipfs.recipes.exporter.rebuild", lambda *_: pytest.fail("made again"))
     assert size_limit.trim(archives, 0).dropped == 1
 
 

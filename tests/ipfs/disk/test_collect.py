@@ -10,7 +10,7 @@ from dpip.ipfs.cid import CID
 from dpip.ipfs.codecs.dagpb import Link, PBNode, cid_of, encode
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.collect import ReachableBlocks, collect
+from dpip.ipfs.disk.garbage import ReachableBlocks, collect
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.unixfs.nodes import DIRECTORY
@@ -119,7 +119,7 @@ def test_a_pin_made_during_the_sweep_is_respected(
         if next(first, False):
             Pins(disk).add(CID.v1(0x55, late), "late")
 
-    monkeypatch.setattr("dpip.ipfs.disk.collect.STEP", 10)
+    monkeypatch.setattr("dpip.ipfs.disk.garbage.STEP", 10)
     monkeypatch.setattr(ReachableBlocks, "update", update_then_pin)
     done = collect(Archives(disk))
     assert (done.blocks, done.kept) == (99, 1)

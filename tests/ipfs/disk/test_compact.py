@@ -8,7 +8,7 @@ import pytest
 from tests.ipfs.conformance.blockstore import fill
 
 from dpip.ipfs.cid import CID
-from dpip.ipfs.disk.compact import compact
+from dpip.ipfs.disk.compaction import compact
 from dpip.ipfs.disk.store import DiskBlockstore
 
 

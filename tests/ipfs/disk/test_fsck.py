@@ -14,8 +14,8 @@ from tests.ipfs.disk.conftest import Adder, Clock, path_of
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import frames, size_limit
 from dpip.ipfs.disk.archives import Archives
+from dpip.ipfs.disk.lost_index import reindex
 from dpip.ipfs.disk.pins import Pins
-from dpip.ipfs.disk.reindex import reindex
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.errors import Damaged
 

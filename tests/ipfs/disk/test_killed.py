@@ -13,7 +13,7 @@ import pytest
 from tests.ipfs.disk.checks import check
 
 from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.compact import compact
+from dpip.ipfs.disk.compaction import compact
 from dpip.ipfs.disk.store import DiskBlockstore
 
 pytestmark = pytest.mark.process

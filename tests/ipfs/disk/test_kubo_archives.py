@@ -10,7 +10,7 @@ from tests.ipfs.archive import made
 from dpip.ipfs import car
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.unixfs.traverse import walk
 
 if TYPE_CHECKING:
     from tests.ipfs.disk.conftest import Adder, Clock

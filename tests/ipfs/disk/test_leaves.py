@@ -7,10 +7,10 @@ from tests.ipfs.archive import made
 from tests.ipfs.conformance.blockstore import BlockstoreConformance
 from tests.ipfs.disk.conftest import Adder, Clock
 
-from dpip.ipfs.archive import content
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.ipfs.recipes import content
 
 WHEEL = made.wheel({**made.PACKAGE, "demo/large.txt": random.Random(11).randbytes(2_500_000)})
 

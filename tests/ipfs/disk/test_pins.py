@@ -4,8 +4,8 @@ import time
 from pathlib import Path
 
 from dpip.ipfs.cid import CID
+from dpip.ipfs.disk.lost_index import reindex
 from dpip.ipfs.disk.pins import _DROP_NAMED, ContentPin, Pins
-from dpip.ipfs.disk.reindex import reindex
 from dpip.ipfs.disk.store import DiskBlockstore
 
 ONE, TWO = CID.of(b"one"), CID.of(b"two")

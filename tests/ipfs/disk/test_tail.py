@@ -14,8 +14,8 @@ from tests.ipfs.disk.checks import check
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import recovery
 from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.collect import collect
-from dpip.ipfs.disk.compact import compact
+from dpip.ipfs.disk.compaction import compact
+from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.disk.store import DiskBlockstore
 

@@ -11,8 +11,8 @@ from tests.ipfs.conformance.archive_store import put
 
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.collect import collect
-from dpip.ipfs.disk.compact import compact
+from dpip.ipfs.disk.compaction import compact
+from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.disk.store import DiskBlockstore
 

@@ -11,13 +11,12 @@ from typing import TYPE_CHECKING, Any
 from starlette.requests import Request
 from tests.ipfs.in_memory import MemoryRecords
 
-from dpip.ipfs import car
+from dpip.ipfs import car, ipns
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_CBOR, DAG_PB
 from dpip.ipfs.codecs import dagcbor, dagpb
 from dpip.ipfs.gateway.server import GatewayServer
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.unixfs import nodes
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
+from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID, inline
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.ipns.keys import parse_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -14,13 +14,12 @@ from typing import TYPE_CHECKING
 
 from tests import programs
 
-from dpip.ipfs import car
+from dpip.ipfs import car, ipns
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.codecs.protobuf import blob
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.unixfs import dag, nodes
 
 if TYPE_CHECKING:

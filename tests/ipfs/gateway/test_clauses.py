@@ -16,7 +16,7 @@ from tests.ipfs.gateway.clauses import EVERY, OURS
 
 from dpip.ipfs.errors import InvalidRecord
 from dpip.ipfs.gateway.server import GatewayServer
-from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.ipns.keys import parse_name
 
 if TYPE_CHECKING:
     from tests.ipfs.gateway.clauses import Clause

@@ -15,8 +15,8 @@ from dpip.simple.repository import FileNotFound, FileUnreadable, UpstreamInvalid
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from dpip.ipfs.archive.store import StoredArchive
     from dpip.ipfs.archive.zips import Steps
-    from dpip.ipfs.disk.archive_store import StoredArchive
 
     Read = Callable[[int, int], Awaitable[bytes]]
     """Return at most so many bytes from an offset: `read(offset, count)`."""

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.system.files import open_shared, read_at, remove
 from dpip.home import disk_errors
-from dpip.ipfs.disk.archive_store import StoredArchive
+from dpip.ipfs.archive.store import StoredArchive
 from dpip.ipfs.unixfs.importer import FileHasher
 from dpip.simple.repository import FileUnreadable
 

@@ -18,8 +18,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.cache.protocols import fetcher_for
+from dpip.ipfs.archive.store import is_sha256
 from dpip.ipfs.cid import DAG_PB, RAW
-from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidBlock, NotFound
 from dpip.ipfs.unixfs.dag import children, get

@@ -16,8 +16,8 @@ from dpip.features.published import ipfs_content, kubo, refresh_heads
 from dpip.features.published.followed import open_followed_indexes
 from dpip.features.published.indexes import Subscription, publish_changes
 from dpip.features.published.subscribed import PublishedIndex
+from dpip.ipfs.disk.findings import FileFinding
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.findings import FileFinding
 from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.published.indexes import Publication
-    from dpip.ipfs.names.keys import PrivateKey
+    from dpip.ipfs.ipns.keys import PrivateKey
     from dpip.settings import Settings
     from dpip.simple.model import File
 

@@ -15,8 +15,8 @@ from dpip.features.peers.operations import contact_url
 from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import ipns_names
 from dpip.home import Home
-from dpip.ipfs.disk.archive_store import is_sha256
-from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.archive.store import is_sha256
+from dpip.ipfs.ipns.keys import parse_name
 from dpip.simple.routing import DEFAULT_SOURCE
 from koinode import KoiError, KoiNetNode
 from koinode.network.address import endpoint

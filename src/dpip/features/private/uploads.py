@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.cache.pages.cache import PageCache
     from dpip.features.private.packages import ImportedFile, PrivatePackages
-    from dpip.ipfs.disk.archive_store import ArchiveStore
+    from dpip.ipfs.archive.store import ArchiveStore
     from dpip.store.catalog.catalog import Catalog
 
 READ_SIZE = 2**20

@@ -10,9 +10,9 @@ from urllib.parse import urlsplit
 
 from dpip.features.published.ipfs_content import keys, records
 from dpip.ipfs.errors import InvalidKey
+from dpip.ipfs.gateway.routing import DelegatedRouter, RoutingPeer
+from dpip.ipfs.ipns.keystore import SELF
 from dpip.ipfs.multibase import encode_base58
-from dpip.ipfs.names.keystore import SELF
-from dpip.ipfs.routing import DelegatedRouter, RoutingPeer
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -2,7 +2,7 @@
 
     indexes/<k51…>.sqlite3      state of a published index
     indexes/followed/<name>/    last known pages and DNSLink of a followed index
-    ipns/, keys/                IPNS records and private keys, see `ipfs/names/`
+    ipns/, keys/                IPNS records and private keys, see `ipfs/ipns/`
 
 `publish_changes` reads the catalog's changes since the last publication, writes the tree, signs and
 pins the new root, and then stores the record where gateways find it. Partial results of a long
@@ -21,24 +21,24 @@ from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.base.timeouts import Timeouts
 from dpip.features.published.publish import Publisher, project_changes
 from dpip.home import Home
-from dpip.ipfs.addresses import gateway_url, parse_address
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import InvalidArgument, InvalidPath, IpfsError, NotFound
-from dpip.ipfs.names.dnslink import is_domain
-from dpip.ipfs.names.keys import parse_name
-from dpip.ipfs.names.records import DiskRecords
+from dpip.ipfs.ipns.dnslink import is_domain
+from dpip.ipfs.ipns.keys import parse_name
+from dpip.ipfs.ipns.record_stores import DiskRecords
+from dpip.ipfs.remote.addresses import gateway_url, parse_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
     from dpip.features.published.publish import ProjectChange, PublishedHead
+    from dpip.ipfs import ipns
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.disk.archives import Archives
-    from dpip.ipfs.names import ipns
-    from dpip.ipfs.names.keys import PrivateKey
-    from dpip.ipfs.names.records import RecordStore
+    from dpip.ipfs.ipns.keys import PrivateKey
+    from dpip.ipfs.ipns.record_stores import RecordStore
     from dpip.store.catalog.catalog import Catalog
 
 ONLY = "only:"

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 from dpip.home import Home
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
-from dpip.ipfs.names.keystore import Keystore
-from dpip.ipfs.names.records import DiskRecords
+from dpip.ipfs.ipns.keystore import Keystore
+from dpip.ipfs.ipns.record_stores import DiskRecords
 from dpip.store import content_store
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from dpip.features.published.indexes import Subscription
 from dpip.features.published.reading import keep_whole
 from dpip.features.published.subscribed import NoHead
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.gateway.client import in_thread
+from dpip.ipfs.remote.gateways import in_thread
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:

@@ -26,18 +26,18 @@ from dpip.features.published.indexes import PUBLISHED, UNFINISHED, Subscription,
 from dpip.features.published.ipfs_content import keys, records
 from dpip.features.published.keep import WHOLE
 from dpip.home import Home
-from dpip.ipfs.addresses import server_url
 from dpip.ipfs.cid import RAW, inline
 from dpip.ipfs.disk.archives import PIN
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import PARTIAL, Pins
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
+from dpip.ipfs.ipns.keys import parse_name
+from dpip.ipfs.ipns.keystore import SELF
 from dpip.ipfs.kubo.blockstore import KuboBlockstore
 from dpip.ipfs.kubo.engine import Holdings, KuboEngine
 from dpip.ipfs.kubo.follow import NameFollower
 from dpip.ipfs.kubo.rpc import Kubo
-from dpip.ipfs.names.keys import parse_name
-from dpip.ipfs.names.keystore import SELF
+from dpip.ipfs.remote.addresses import server_url
 from dpip.ipfs.unixfs import dag
 from dpip.ipfs.wrappers import FailoverBlockstore
 from dpip.store.content_store import ipfs_errors, opened

@@ -27,9 +27,9 @@ from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published import tree
 from dpip.features.published.tree import PAGE, PROFILE, PublishedFile, RootPage, write_project
 from dpip.home import PUBLISHED_INDEX_FORMAT
+from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.codecs import dagpb
-from dpip.ipfs.names import ipns
 from dpip.ipfs.unixfs import hamt
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.wrappers import BufferedBlockstore
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.codecs.dagpb import Link
     from dpip.ipfs.disk.archives import Archive, Archives
-    from dpip.ipfs.names.keys import PrivateKey
+    from dpip.ipfs.ipns.keys import PrivateKey
     from dpip.simple.model import File, Project
     from dpip.store.catalog.catalog import Catalog
 

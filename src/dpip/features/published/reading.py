@@ -14,12 +14,12 @@ from dpip.features.published.keep import Keeper, fetch_dag
 from dpip.features.published.refresh_heads import refresh, with_key
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import IndexUnavailable
-from dpip.ipfs.addresses import gateway_url, parse_address
 from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable
-from dpip.ipfs.gateway.client import GatewayBlockstore
 from dpip.ipfs.gateway.content import ContentSource, resolve_names
 from dpip.ipfs.gateway.request import ContentPath
-from dpip.ipfs.names.dnslink import DnsLinks
+from dpip.ipfs.ipns.dnslink import DnsLinks
+from dpip.ipfs.remote.addresses import gateway_url, parse_address
+from dpip.ipfs.remote.gateways import GatewayBlockstore
 from dpip.ipfs.unixfs import dag
 from dpip.ipfs.wrappers import FailoverBlockstore
 from dpip.store.content_store import ipfs_errors

@@ -29,15 +29,15 @@ from dpip.features.published.merged import SavedListings
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import NoHead
 from dpip.home import Home, disk_errors, prepare
+from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.gateway.client import in_thread
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.dnslink import DnsLinks
-from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.ipns.dnslink import DnsLinks
+from dpip.ipfs.ipns.keys import parse_name
+from dpip.ipfs.remote.gateways import in_thread
 
 if TYPE_CHECKING:
-    from dpip.ipfs.gateway.client import Remote
+    from dpip.ipfs.remote.gateways import Remote
     from dpip.settings import Settings
 
 

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import AlreadyRunning, DpipError
 from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import renew_head
+from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.names import ipns
 from dpip.store.content_store import ipfs_errors
 
 if TYPE_CHECKING:
     from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.names.keys import PrivateKey
+    from dpip.ipfs.ipns.keys import PrivateKey
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)

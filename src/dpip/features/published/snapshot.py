@@ -28,9 +28,9 @@ from dpip.ipfs.cid import RAW
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs.directory import Directory
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.ipfs.wrappers import BufferedBlockstore, FailoverBlockstore
 from dpip.simple.archive_metadata import read_metadata, requires_python
 from dpip.simple.model import File, Project, versions_of

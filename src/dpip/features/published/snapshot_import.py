@@ -25,11 +25,11 @@ from dpip.features.published.snapshot import SnapshotFile
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.home import disk_errors
 from dpip.ipfs import car
-from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.ipfs.archive.store import is_sha256
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
-from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs import dag, files
+from dpip.ipfs.unixfs.traverse import walk
 from dpip.simple import json_codec
 from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name

@@ -22,7 +22,7 @@ from dpip.cache.protocols import FilteringFetcher
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.ipfs.cid import RAW
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
-from dpip.ipfs.gateway.client import in_thread
+from dpip.ipfs.remote.gateways import in_thread
 from dpip.ipfs.unixfs import dag, files
 from dpip.simple import html_codec, json_codec, root
 from dpip.simple.client.index_client import Fetched, FileStream, Range

@@ -1,1 +1,1 @@
-"""Package archives as recipes: split into shared content, and rebuilt byte for byte."""
+"""Archives as files: strict readers of zip and tar, and stores of whole archives by SHA-256."""

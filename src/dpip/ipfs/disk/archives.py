@@ -19,14 +19,14 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from dpip.base.system.files import open_shared
 
-from ..archive import rebuild
-from ..archive import recipe as published
-from ..archive.importer import take_apart
-from ..archive.parallel import threads
+from ..archive.store import LocalArchives, SharedArchiveStore, is_sha256
 from ..cid import CID, RAW
 from ..errors import ContentMismatch, InvalidArchive, NotFound
+from ..recipes import exporter
+from ..recipes import recipe as published
+from ..recipes.importer import take_apart
+from ..recipes.parallel import threads
 from ..unixfs.dag import children
-from .archive_store import LocalArchives, SharedArchiveStore, is_sha256
 from .index import store_errors
 from .journal import Added, Removed
 from .pins import Pins
@@ -37,10 +37,10 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Callable, Iterable, Iterator
 
-    from ..archive.encoders import Search
-    from ..archive.recipe import Published
+    from ..archive.store import ArchiveStore, StoredArchive
+    from ..recipes.encoders import Search
+    from ..recipes.recipe import Published
     from ..unixfs.importer import Leaf
-    from .archive_store import ArchiveStore, StoredArchive
     from .store import DiskBlockstore
 
 PIN = "archive"
@@ -155,7 +155,7 @@ class Archives:
                     raise NotFound(f"the only copy of {archive.filename} is gone")
                 with self._scratch_file() as part:
                     with part.open("wb") as file:
-                        about = rebuild.rebuild(self.store.get, archive.recipe, file.write)
+                        about = exporter.rebuild(self.store.get, archive.recipe, file.write)
                     if about.sha256 != sha256:
                         raise ContentMismatch(
                             f"the recipe of {archive.filename} is of another file"

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from ..archive.rebuild import rebuild
 from ..errors import IpfsError, NotFound, Unavailable
-from ..findings import FileFinding
+from ..recipes.exporter import rebuild
 from ..unixfs.dag import children
 from . import frames
+from .findings import FileFinding
 from .index import remove_block
 
 if TYPE_CHECKING:

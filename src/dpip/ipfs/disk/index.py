@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 # pins      pinned roots by name; `pinned` counts added pins, for garbage collection
 # archives  archives and their recipes; `proof` identifies the encoders that rebuilt it
 # leaves    leaves of published files: first 16 bytes of the hash, position in the archive
-# proved    cache of the encoder for each compressed stream, see `archive.importer`
+# proved    cache of the encoder for each compressed stream, see `recipes.importer`
 
 
 VERSION = 1

@@ -18,8 +18,8 @@ from .archives import leaf_key
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from ..archive.store import StoredArchive
     from ..blockstore import Block
-    from .archive_store import StoredArchive
     from .archives import Archives
 
 log = logging.getLogger(__name__)

@@ -6,8 +6,8 @@ import hashlib
 from collections.abc import MutableMapping
 from typing import TYPE_CHECKING
 
-from ..archive import encoders, rebuild
 from ..errors import IpfsError
+from ..recipes import encoders, exporter
 
 if TYPE_CHECKING:
     import sqlite3
@@ -62,13 +62,13 @@ def can_rebuild(store: DiskBlockstore, sha256: str, recipe: CID) -> bool:
     rebuilding the archive, when that changes.
     """
     try:
-        wanted = _fingerprint(rebuild.read_about(store.get, recipe).encoders)
+        wanted = _fingerprint(exporter.read_about(store.get, recipe).encoders)
         known = store.index.read(
             "SELECT proof FROM archives WHERE sha256 = ?", bytes.fromhex(sha256)
         ).fetchone()
         if known is not None and known[0] == wanted:
             return True
-        made = rebuild.rebuild(store.get, recipe, lambda _: None)
+        made = exporter.rebuild(store.get, recipe, lambda _: None)
     except IpfsError:
         return False
     if made.sha256 != sha256:

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from .archives import PIN
-from .collect import GRACE, ReachableBlocks, collect, remove_unpinned
-from .compact import compact
+from .compaction import compact
+from .garbage import GRACE, ReachableBlocks, collect, remove_unpinned
 from .proofs import can_rebuild
 
 if TYPE_CHECKING:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from .. import ipns
 from ..cid import CID
 from ..errors import InvalidPath, InvalidRecord, IpfsError, LimitExceeded
-from ..names import ipns
-from ..names.dnslink import DnsLinks, is_domain
-from ..names.keys import parse_name
+from ..ipns.dnslink import DnsLinks, is_domain
+from ..ipns.keys import parse_name
 from ..unixfs import dag
 from .answer import CachePolicy
 from .formats import ResponseFormat
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from ..blockstore import Blockstore
-    from ..names.records import RecordStore
+    from ..ipns.record_stores import RecordStore
     from .request import ContentPath, GatewayRequest
 
 MAX_NAMES = 32

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from ..cid import CID, inline
 from ..errors import InvalidCid, IpfsError
-from ..names.dnslink import is_domain
-from ..names.keys import parse_name
+from ..ipns.dnslink import is_domain
+from ..ipns.keys import parse_name
 from ..unixfs import dag
 from . import trustless, unixfs
 from .answer import GatewayResponse, error_response, redirect, response_for_error

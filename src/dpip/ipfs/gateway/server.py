@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
     from ..blockstore import Blockstore
     from ..cid import CID
-    from ..names.dnslink import DnsLinks
-    from ..names.records import RecordStore
+    from ..ipns.dnslink import DnsLinks
+    from ..ipns.record_stores import RecordStore
 
 log = logging.getLogger(__name__)
 

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 from ..cid import CID, LIBP2P_KEY
 from ..errors import InvalidCid
-from ..names.dnslink import is_domain
-from ..names.keys import parse_name
+from ..ipns.dnslink import is_domain
+from ..ipns.keys import parse_name
 
 MAX_LABEL = 63
 GATEWAY_HOST = re.compile(r"localhost(?::[0-9]{1,5})?")

@@ -6,13 +6,12 @@ import hashlib
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from .. import car
+from .. import car, ipns
 from ..blockstore import Block
 from ..car import select
 from ..cid import CID, inline
 from ..errors import IpfsError, NoLink, NotFound
-from ..names import ipns
-from ..names.keys import parse_name
+from ..ipns.keys import parse_name
 from ..unixfs import dag
 from ..wrappers import BlockstoreWrapper
 from .answer import (

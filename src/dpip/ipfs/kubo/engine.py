@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 from .. import car
 from ..blockstore import Block
 from ..errors import ArchiveUnreadable, IpfsError, NotFound, Unavailable
-from ..traverse import difference, walk
+from ..unixfs.traverse import difference, walk
 from .http import RpcError, Unauthorized
 
 if TYPE_CHECKING:

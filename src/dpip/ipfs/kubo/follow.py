@@ -14,13 +14,13 @@ import time
 from typing import TYPE_CHECKING
 
 from ..errors import IpfsError
-from ..names.ipns import SECOND
-from ..names.keys import parse_name
+from ..ipns.keys import parse_name
+from ..ipns.records import SECOND
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from ..names.records import RecordStore
+    from ..ipns.record_stores import RecordStore
     from .rpc import Kubo
 
 log = logging.getLogger(__name__)

@@ -16,8 +16,8 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
-from ..connections import ConnectionPool, HttpRequest
 from ..errors import IpfsError, NotFound, Unavailable
+from ..remote.connections import ConnectionPool, HttpRequest
 
 MAX_ERROR_BODY = 64 * 2**10
 READ_SIZE = 256 * 2**10

@@ -35,7 +35,7 @@ from dpip.features.peers.client import HELLO
 from dpip.features.published import ipfs_content
 from dpip.features.published.publish import ProjectChange, Publisher
 from dpip.features.published.tree import PublishedFile, put_file
-from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
 from dpip.simple.page import PageRequest

@@ -16,8 +16,8 @@ from dpip.features.published import kubo
 from dpip.home import check_format
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import PIN
-from dpip.ipfs.disk.collect import GRACE, collect
-from dpip.ipfs.disk.compact import compact
+from dpip.ipfs.disk.compaction import compact
+from dpip.ipfs.disk.garbage import GRACE, collect
 from dpip.store import disk_reserve
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.content_store import delete_partial_downloads, hot_size_of, limit_of, opened
@@ -27,10 +27,10 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
+    from dpip.ipfs.archive.store import StoredArchive
     from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archive_store import StoredArchive
     from dpip.ipfs.disk.archives import Archive, Archives
-    from dpip.ipfs.disk.collect import CollectionResult
+    from dpip.ipfs.disk.garbage import CollectionResult
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.content_store import Limit
 

@@ -15,9 +15,9 @@ import msgspec
 
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
+from dpip.ipfs.disk.findings import FileFinding
 from dpip.ipfs.disk.fsck import LOST, check_archive, check_blocks
 from dpip.ipfs.errors import Unavailable
-from dpip.ipfs.findings import FileFinding
 from dpip.simple.provenance import VerificationResult  # noqa: TC001 - msgspec needs it
 
 if TYPE_CHECKING:

@@ -15,16 +15,16 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.features.peers.news.records import BadClaim
 from dpip.features.peers.news.rids import IpnsName
+from dpip.ipfs import ipns
 from dpip.ipfs.errors import IpfsError, NotFound
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.ipns.keys import parse_name
 from koinode import Bundle, KnowledgeObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from dpip.ipfs.cid import CID
-    from dpip.ipfs.names.records import RecordStore
+    from dpip.ipfs.ipns.record_stores import RecordStore
     from koinode import BundleCache
 
 log = logging.getLogger(__name__)

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import zstandard
 
-from dpip.ipfs.archive.rebuild import rebuild
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID, DAG_PB, inline, verify
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import IpfsError, NotFound, Unavailable
+from dpip.ipfs.recipes.exporter import rebuild
 from dpip.ipfs.unixfs.dag import children, get
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ from dpip.features.peers.transfer.verification import (
     page_verifier,
 )
 from dpip.home import disk_errors
-from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.ipfs.archive.store import is_sha256
 from dpip.store.catalog.senders import cluster_sender
 
 if TYPE_CHECKING:

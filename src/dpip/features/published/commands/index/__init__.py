@@ -42,7 +42,7 @@ from dpip.features.published.ipfs_content import keys
 from dpip.features.published.keep import release
 from dpip.features.published.refresh_heads import with_key
 from dpip.home import Home, check_format, prepare
-from dpip.ipfs.names import ipns
+from dpip.ipfs import ipns
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 

@@ -16,7 +16,8 @@ from dpip.features.published.commands.ipfs.output import (
     print_value,
     resolve_path,
 )
-from dpip.ipfs import car, traverse
+from dpip.ipfs import car
+from dpip.ipfs.unixfs import traverse
 
 if TYPE_CHECKING:
     import argparse

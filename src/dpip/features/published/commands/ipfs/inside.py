@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 from dpip.cli.text import printable
 from dpip.features.published.commands.ipfs.output import home_settings, print_value, resolve_path
 from dpip.features.published.reading import split_gateways
-from dpip.ipfs.archive import members
 from dpip.ipfs.cid import DAG_PB, RAW
+from dpip.ipfs.recipes import members
 from dpip.ipfs.unixfs import dag
 from dpip.simple.model import SDIST_SUFFIXES
 from dpip.store.content_store import NotInStore, opened

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.features.published import ipfs_content, kubo, reading
 from dpip.features.published.commands.ipfs.output import action, group, home_settings, print_value
+from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.gateway.request import ContentPath
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.ipns.keys import parse_name
 
 if TYPE_CHECKING:
     import argparse

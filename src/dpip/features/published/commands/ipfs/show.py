@@ -19,12 +19,11 @@ from dpip.features.published.commands.ipfs.output import (
     print_value,
     resolve_path,
 )
-from dpip.ipfs import traverse
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID, CODEC_NAMES
 from dpip.ipfs.cid import verify as check
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.unixfs import dag, files, tree
+from dpip.ipfs.unixfs import dag, files, traverse, tree
 from dpip.ipfs.unixfs.nodes import Kind
 from dpip.ipfs.unixfs.tree import Importer
 

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from .blockstore import Block
-from .cid import CID, DAG_CBOR, DAG_PB, IDENTITY
-from .errors import InvalidBlock, LimitExceeded
-from .unixfs import dag, hamt
-from .unixfs.nodes import Kind
+from ..blockstore import Block
+from ..cid import CID, DAG_CBOR, DAG_PB, IDENTITY
+from ..errors import InvalidBlock, LimitExceeded
+from . import dag, hamt
+from .nodes import Kind
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from .blockstore import Blockstore
-    from .codecs.dagpb import Link
-    from .unixfs import nodes
+    from ..blockstore import Blockstore
+    from ..codecs.dagpb import Link
+    from . import nodes
 
 
 MAX_BLOCKS = 200_000_000

@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from .cid import CID, LIBP2P_KEY
-from .errors import InvalidArgument, InvalidCid, InvalidPath
+from ..cid import CID, LIBP2P_KEY
+from ..errors import InvalidArgument, InvalidCid, InvalidPath
 
 _NATIVE = re.compile(r"(?:/(ip[fn]s)/|(ip[fn]s)://)([^/]+)(.*)")
 _PATH_GATEWAY = re.compile(r"(https?://[^?#]+?)/(ip[fn]s)/([^/?#]+)([^?#]*).*")

@@ -10,7 +10,7 @@ from filelock import FileLock
 from dpip.base.system.files import write_atomically
 
 from ..errors import InvalidRecord, NotFound
-from . import ipns
+from . import records
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -24,16 +24,16 @@ _FILES = "k*.ipns-record"
 class RecordStore(Protocol):
     """Stores one verified record for each name.
 
-    - `put` verifies the record. It returns the stored one, which is the old one if `ipns.best`
+    - `put` verifies the record. It returns the stored one, which is the old one if `records.best`
       prefers it. Raises InvalidRecord.
     - `get` returns the record as it was stored, even if it has expired, or raises NotFound.
     """
 
-    def get(self, name: CID) -> ipns.Record:
+    def get(self, name: CID) -> records.Record:
         """Return the record of a name."""
         ...
 
-    def put(self, name: CID, raw: bytes, now: int) -> ipns.Record:
+    def put(self, name: CID, raw: bytes, now: int) -> records.Record:
         """Store a record if it is better than the existing one."""
         ...
 
@@ -52,24 +52,24 @@ class DiskRecords:
         self._directory = directory
         self._guests = directory / "guests"
 
-    def get(self, name: CID) -> ipns.Record:
+    def get(self, name: CID) -> records.Record:
         """Return the record of a name, or raise NotFound."""
-        record = ipns.best(self._found(name).values())
+        record = records.best(self._found(name).values())
         if record is None:
             raise NotFound(f"no IPNS record for {name.encode('k')}")
         return record
 
-    def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> ipns.Record:
+    def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> records.Record:
         """Store a record if it is better than the existing one. Raises InvalidRecord.
 
         A guest's record also replaces an older one that is not from a guest.
         """
-        record = ipns.verify(raw, name, now)
+        record = records.verify(raw, name, now)
         self._directory.mkdir(parents=True, exist_ok=True)
         own, visiting = self._paths(name)
         with FileLock(self._directory / ".lock"):
             found = self._found(name)
-            best = ipns.best([*found.values(), record]) or record
+            best = records.best([*found.values(), record]) or record
             place = visiting if guest and own not in found else own
             if place not in found or found[place].raw != best.raw:
                 write_atomically(place, best.raw)
@@ -84,11 +84,11 @@ class DiskRecords:
         file = f"{name.encode('k')}.ipns-record"
         return self._directory / file, self._guests / file
 
-    def _found(self, name: CID) -> dict[Path, ipns.Record]:
+    def _found(self, name: CID) -> dict[Path, records.Record]:
         found = {}
         for path in self._paths(name):
             with contextlib.suppress(FileNotFoundError, InvalidRecord):
-                found[path] = ipns.verify(path.read_bytes(), name)
+                found[path] = records.verify(path.read_bytes(), name)
         return found
 
     def _remove_old_guests(self, newest: Path) -> None:

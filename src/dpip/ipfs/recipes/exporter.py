@@ -11,12 +11,13 @@ import zlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from ..archive import gzips, tars, zips
+from ..archive.inflate import Budget
+from ..archive.spool import join_pieces
 from ..errors import ContentMismatch, InvalidArchive, Unavailable
 from ..unixfs import nodes
-from . import content, encoders, gzips, plan, recipe, tars, zips
-from .inflate import Budget
+from . import content, encoders, plan, recipe
 from .parallel import in_order
-from .spool import join_pieces
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

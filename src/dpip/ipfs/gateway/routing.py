@@ -18,18 +18,18 @@ from urllib.parse import parse_qs
 from starlette.requests import ClientDisconnect
 from starlette.responses import PlainTextResponse, Response
 
-from .cid import CID, inline
-from .errors import InvalidCid, InvalidRecord, NotFound
-from .names import ipns
-from .names.keys import parse_name
+from .. import ipns
+from ..cid import CID, inline
+from ..errors import InvalidCid, InvalidRecord, NotFound
+from ..ipns.keys import parse_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from starlette.requests import Request
 
-    from .blockstore import Blockstore
-    from .names.records import RecordStore
+    from ..blockstore import Blockstore
+    from ..ipns.record_stores import RecordStore
 
 RECORD = "application/vnd.ipfs.ipns-record"
 NDJSON = "application/x-ndjson"

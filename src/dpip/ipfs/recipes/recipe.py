@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from ..archive import tars, zips
 from ..cid import CID, RAW, SHA2_256
 from ..errors import InvalidArchive
 from ..unixfs.importer import Leaf, layout
-from . import tars, zips
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

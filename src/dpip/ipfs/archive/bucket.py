@@ -44,9 +44,9 @@ from obstore.store import from_url
 
 from dpip.base.system.files import write_atomically
 
-from .disk.archive_store import LocalArchives, RemoteStoreError, StoredArchive, check_names
-from .errors import InvalidArgument
-from .unixfs.importer import FileHasher
+from ..errors import InvalidArgument
+from ..unixfs.importer import FileHasher
+from .store import LocalArchives, RemoteStoreError, StoredArchive, check_names
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 
     from obstore.store import ObjectStore
 
-    from .cid import CID
+    from ..cid import CID
 
 log = logging.getLogger(__name__)
 OPTIONS = ("endpoint", "region", "account_name")

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ..archive import tars, zips
+from ..archive.inflate import Budget, DecompressedStream
 from ..errors import InvalidArchive, InvalidPath, NoLink
 from ..unixfs import files
-from . import tars, zips
-from .inflate import Budget, DecompressedStream
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 from urllib.parse import quote
 
 from ..cid import CID, inline, verify
-from ..connections import ConnectionPool, HttpRequest
 from ..errors import (
     ContentMismatch,
     InvalidArgument,
@@ -26,12 +25,13 @@ from ..errors import (
     NotFound,
     Unavailable,
 )
+from .connections import ConnectionPool, HttpRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from ..blockstore import Block
-    from ..connections import Dial
+    from .connections import Dial
 
 MAX_BLOCK = 4 * 2**20
 MAX_RECORD = 10 * 2**10

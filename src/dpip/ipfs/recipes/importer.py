@@ -12,15 +12,16 @@ import zlib
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from ..archive import gzips, tars, zips
+from ..archive.inflate import Budget, inflate
+from ..archive.spool import IN_MEMORY
 from ..blockstore import Block
 from ..codecs import dagpb
 from ..errors import InvalidArchive
 from ..unixfs import nodes
-from . import content, gzips, plan, recipe, tars, zips
+from . import content, plan, recipe
 from .encoders import Search
-from .inflate import Budget, inflate
 from .parallel import in_order, threads
-from .spool import IN_MEMORY
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping

@@ -1,0 +1,50 @@
+"""Names that can point to new content: IPNS keys and signed records, and DNSLink.
+
+`create` signs a record with a `PrivateKey`, `verify` checks one against a name, and `best` chooses
+among several. A `Keystore` keeps the keys, and a `RecordStore` the best record of each name. Times
+are nanoseconds since the epoch, and are always arguments.
+"""
+
+from .dnslink import DnsLinks, is_domain
+from .keys import PrivateKey, parse_name
+from .keystore import SELF, Keystore
+from .record_stores import DiskRecords, RecordStore
+from .records import (
+    DEFAULT_LIFETIME,
+    DEFAULT_TTL,
+    MAX_RECORD,
+    SECOND,
+    Record,
+    best,
+    create,
+    format_time,
+    next_sequence,
+    parse_time,
+    renew,
+    republish_due,
+    verify,
+)
+
+__all__ = [
+    "DEFAULT_LIFETIME",
+    "DEFAULT_TTL",
+    "MAX_RECORD",
+    "SECOND",
+    "SELF",
+    "DiskRecords",
+    "DnsLinks",
+    "Keystore",
+    "PrivateKey",
+    "Record",
+    "RecordStore",
+    "best",
+    "create",
+    "format_time",
+    "is_domain",
+    "next_sequence",
+    "parse_name",
+    "parse_time",
+    "renew",
+    "republish_due",
+    "verify",
+]

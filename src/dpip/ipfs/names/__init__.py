@@ -1,1 +1,0 @@
-"""IPNS: keys, and signed records that point to content."""

@@ -1,0 +1,1 @@
+"""Archives in blocks: split into shared content, and rebuilt byte for byte."""

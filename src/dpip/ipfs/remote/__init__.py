@@ -1,0 +1,1 @@
+"""Reading from other machines: their addresses, connections, and a client for gateways."""
