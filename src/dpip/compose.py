@@ -45,8 +45,8 @@ from dpip.features.team.stored_rules import Teams
 from dpip.features.web.lazy import WEB_PATHS, LazyWebPages
 from dpip.features.web.site import WebSite
 from dpip.features.web.visitors import identify
-from dpip.ipfs.gateway.server import GatewayServer
-from dpip.ipfs.ipns.dnslink import DnsLinks
+from dpip.ipfs.gateway import GatewayServer
+from dpip.ipfs.ipns import DnsLinks
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess
@@ -82,7 +82,7 @@ if TYPE_CHECKING:
 
     from dpip.features.peers.koi_node import PeerConfig
     from dpip.features.peers.peer import PeerStatus
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID
     from dpip.node.access.policy import Endpoint
     from dpip.node.admin.application import Operations
     from dpip.settings import Settings

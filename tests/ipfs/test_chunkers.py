@@ -115,7 +115,8 @@ def test_without_the_extension_everything_works() -> None:
         "import sys; sys.modules['dpip.ipfs._rolling'] = None\n"
         "from dpip.ipfs import rolling\n"
         "from dpip.ipfs.unixfs import chunkers, hamt\n"
-        "assert chunkers.rolling is rolling and hamt.key('hello') == rolling.murmur3(b'hello')\n"
+        "assert chunkers.rolling is rolling\n"
+        "assert hamt.hash_name('hello') == rolling.murmur3(b'hello')\n"
         "splitter = chunkers.Splitter(chunkers.chunker('rabin-16-64-128'))\n"
         "print([len(c) for c in [*splitter.push(bytes(range(256)) * 4), *splitter.finish()]])"
     )

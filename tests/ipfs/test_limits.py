@@ -91,7 +91,7 @@ def test_walk_is_limited(store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatc
 def test_two_names_with_one_hash_are_refused(
     store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hamt, "key", lambda name: 7)
+    monkeypatch.setattr(hamt, "hash_name", lambda name: 7)
     shard = hamt.Shard()
     shard.set(loader(store), dagpb.Link(LEAF, "one", 1))
     with pytest.raises(LimitExceeded):

@@ -114,13 +114,13 @@ def test_a_round_that_has_begun_spares_what_a_prefetch_finds_stored(
         maintain(archives, GB)
         with archives.store.index.write() as index:
             index.execute("UPDATE archives SET used = 1")
-        enforce = size_limit.enforce
+        enforce = size_limit.enforce_limit
 
         def after_prefetch(*arguments: Any, **options: Any) -> size_limit.LimitResult:
             readiness.keep(tmp_path, tasks, plans, is_final=True)
             return enforce(*arguments, **options)
 
-        monkeypatch.setattr(size_limit, "enforce", after_prefetch)
+        monkeypatch.setattr("dpip.ipfs.disk.enforce_limit", after_prefetch)
         maintain(archives, GB, limit=limit_of(databases, 1))
         assert [archive.filename for archive in archives.listing()] == [FETCHED.filename]
 

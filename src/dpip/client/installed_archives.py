@@ -44,9 +44,9 @@ from dpip.store.databases import Databases
 if TYPE_CHECKING:
     from collections.abc import Collection, Container, Iterable, Iterator
 
-    from dpip.ipfs.archive.store import ArchiveStore
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archives as Contents
+    from dpip.ipfs import CID
+    from dpip.ipfs.archive import ArchiveStore
+    from dpip.ipfs.disk import Archives as Contents
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
     from dpip.simple.filenames import Release

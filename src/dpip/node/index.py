@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
     from dpip.features.published.followed import FollowedIndexes, Urls
     from dpip.features.team.sources import TeamIndex
-    from dpip.ipfs.remote.connections import Dial
-    from dpip.ipfs.unixfs.files import Extent
+    from dpip.ipfs.remote import Dial
+    from dpip.ipfs.unixfs import Extent
     from dpip.settings import Settings
     from dpip.store.stores import Stores
 

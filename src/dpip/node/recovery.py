@@ -22,7 +22,7 @@ from dpip.store.state import TABLES, State, StateLost
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.ipfs.archive.store import StoredArchive
+    from dpip.ipfs.archive import StoredArchive
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,8 +24,7 @@ from packaging.utils import (
 from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError
-from dpip.ipfs.archive import tars, zips
-from dpip.ipfs.archive.inflate import Budget, DecompressedStream
+from dpip.ipfs.archive import read_tar, zips
 from dpip.ipfs.errors import InvalidArchive
 from dpip.simple.model import version_in
 from dpip.simple.names import normalize
@@ -136,20 +135,9 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
         )
     found: dict[str, bytes] = {}
     with path.open("rb") as file:
-        plain = DecompressedStream(file.read, Budget(limit))
-        for count in range(zips.MAX_MEMBERS):
-            head = tars.read_head(plain.read)
-            if not head:
-                if count == 0:
-                    raise InvalidArchive("not a tar or zip file")
-                return found
-            size, name = tars.content_size(head), _top_name(tars.head_name(head))
-            length = 0
-            if name in names and tars.is_file(head):
-                length = min(size, MAX_METADATA)
-                _put(found, name, plain.read(length), size)
-            plain.skip(size - length + -size % tars.BLOCK)
-    raise InvalidArchive(f"the archive has more than {zips.MAX_MEMBERS:,} files")
+        for member in read_tar(file, limit, lambda name: _top_name(name) in names, MAX_METADATA):
+            _put(found, _top_name(member.name), member.content, member.size)
+    return found
 
 
 def read_metadata(path: Path, filename: str) -> bytes:

@@ -13,7 +13,7 @@ from dpip.base.errors import DpipError
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
-    from dpip.ipfs.archive.store import StoredArchive
+    from dpip.ipfs.archive import StoredArchive
 
 
 class ProjectNotFound(DpipError):

@@ -21,13 +21,9 @@ from dpip import settings
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, UsageError
 from dpip.base.system.files import REMOVED
 from dpip.home import Home, disk_errors, prepare
-from dpip.ipfs.archive.store import LocalArchives, RemoteStoreError, SharedArchiveStore
-from dpip.ipfs.disk import size_limit
-from dpip.ipfs.disk import size_limit as limits
-from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.compaction import compact
-from dpip.ipfs.disk.lost_index import reindex
-from dpip.ipfs.disk.store import DiskBlockstore
+from dpip.ipfs import disk
+from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore, open_bucket
+from dpip.ipfs.disk import Archives, DiskBlockstore, compact, reindex
 from dpip.ipfs.errors import (
     ContentMismatch,
     Damaged,
@@ -39,7 +35,7 @@ from dpip.ipfs.errors import (
     Unavailable,
     Unwritable,
 )
-from dpip.ipfs.recipes.encoders import Search
+from dpip.ipfs.recipes import Search
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import prefetched_hashes
 from dpip.store.sqlite import DatabaseTooNew
@@ -49,8 +45,8 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
-    from dpip.ipfs.archive.store import ArchiveStore, StoredArchive
-    from dpip.ipfs.disk.archives import Archive
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.ipfs.disk import Archive
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
 
@@ -152,9 +148,7 @@ def open_archives(home: Path) -> ArchiveStore:
 
 def _open_bucket(root: Path, url: str) -> ArchiveStore:
     try:
-        from dpip.ipfs.archive.bucket import BucketArchives  # noqa: PLC0415 - an extra
-
-        return BucketArchives(root, url)
+        return open_bucket(root, url)
     except ImportError as error:
         raise UsageError(
             f"the setting archive_url needs a package that is not installed: {error.name}",
@@ -328,10 +322,10 @@ def maintain(
             taken += 1
         if isinstance(archives.files, SharedArchiveStore):
             archives.files.catch_up(stop)
-        trimmed = size_limit.trim(archives, hot_size, stop=stop)
+        trimmed = disk.trim(archives, hot_size, stop=stop)
         freed = trimmed.freed
-        if limit is not None and 0 < limit.size < limits.store_size(archives) and not stop():
-            limited = limits.enforce(
+        if limit is not None and 0 < limit.size < disk.store_size(archives) and not stop():
+            limited = disk.enforce_limit(
                 archives,
                 limit.size,
                 spared=limit.spared(),
@@ -342,5 +336,5 @@ def maintain(
             removed, freed, protected = limited.removed, freed + limited.freed, limited.protected
         freed += 0 if stop() else compact(archives.store, pause=PAUSE).freed
         return MaintenanceResult(
-            taken, trimmed.dropped, freed, removed, limits.store_size(archives), protected
+            taken, trimmed.dropped, freed, removed, disk.store_size(archives), protected
         )

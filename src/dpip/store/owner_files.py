@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.system.files import sync_folder
 from dpip.home import Home, disk_errors
-from dpip.ipfs.archive.store import is_sha256
+from dpip.ipfs.archive import is_sha256
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
 
     from dpip.features.private.packages import PrivatePackages
-    from dpip.ipfs.archive.store import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.store.catalog.catalog import Catalog
 
 

@@ -9,13 +9,13 @@ import zlib
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.ipfs.unixfs.importer import FileHasher
+from dpip.ipfs.unixfs import FileHasher
 
 if TYPE_CHECKING:
     from pathlib import Path
     from typing import IO
 
-    from dpip.ipfs.archive.store import StoredArchive
+    from dpip.ipfs.archive import StoredArchive
     from dpip.store.catalog.file_records import FileRecord
 
 PIECE = 2**20

@@ -16,9 +16,7 @@ from dpip.base.http.urls import without_credentials
 from dpip.base.system.files import is_read_only
 from dpip.client.ipc.process import home_lock, is_own_directory, read_record, temporary_home
 from dpip.home import Home, belongs_to_process, check_format, disk_errors
-from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.leaves import ArchiveBlockstore
-from dpip.ipfs.disk.store import INDEX
+from dpip.ipfs.disk import INDEX, ArchiveBlockstore, Archives
 from dpip.store import disk_reserve
 from dpip.store.catalog.totals import totals
 from dpip.store.content_store import open_archives, open_blocks

@@ -37,20 +37,20 @@ def test_least_recently_used_archives_are_removed(
     clock.now += 3600
     full = size_limit.store_size(archives)
     told: list[str] = []
-    done = size_limit.enforce(archives, full // 2, forget=told.append)
+    done = size_limit.enforce_limit(archives, full // 2, forget=told.append)
     assert done.size == size_limit.store_size(archives) <= full // 2
     assert done.freed == full - done.size
     gone = {str(n) for n in range(6)} - left(archives)
     assert gone == {str(n + 1) for n in range(done.removed)}
     assert told == [several[int(n)].sha256 for n in sorted(gone)]
-    assert size_limit.enforce(archives, full // 2).removed == 0
+    assert size_limit.enforce_limit(archives, full // 2).removed == 0
     assert not list(check(archives))
 
 
 def test_nothing_is_removed_below_the_limit(several: list[Archive], archives: Archives) -> None:
-    assert size_limit.enforce(archives, 0).removed == 0
-    assert size_limit.enforce(archives, size_limit.store_size(archives)).removed == 0
-    assert size_limit.plan(archives, size_limit.store_size(archives)).archives == []
+    assert size_limit.enforce_limit(archives, 0).removed == 0
+    assert size_limit.enforce_limit(archives, size_limit.store_size(archives)).removed == 0
+    assert size_limit.plan_removal(archives, size_limit.store_size(archives)).archives == []
     assert len(left(archives)) == 6
 
 
@@ -59,7 +59,7 @@ def test_pinned_spared_and_used_archives_are_kept(
 ) -> None:
     Pins(archives.store).add(several[1].root, "mine")
     archives.touch([several[3].sha256])
-    size_limit.enforce(archives, 1, spared={several[2].sha256})
+    size_limit.enforce_limit(archives, 1, spared={several[2].sha256})
     assert left(archives) == {"1", "2", "3"}
     for archive in several[1:4]:
         assert archives.open(archive.sha256).size
@@ -67,9 +67,9 @@ def test_pinned_spared_and_used_archives_are_kept(
 
 def test_enforce_does_what_plan_returns(several: list[Archive], archives: Archives) -> None:
     room = size_limit.store_size(archives) // 2
-    planned = size_limit.plan(archives, room)
+    planned = size_limit.plan_removal(archives, room)
     assert len(left(archives)) == 6
-    assert size_limit.enforce(archives, room).removed == len(planned.archives) > 0
+    assert size_limit.enforce_limit(archives, room).removed == len(planned.archives) > 0
 
 
 def test_recent_garbage_does_not_remove_archives(
@@ -78,17 +78,17 @@ def test_recent_garbage_does_not_remove_archives(
     full = size_limit.store_size(archives)
     fill(archives.store, [made.text(99, 10 * TEXT)])
     assert size_limit.store_size(archives) > full * 1.2
-    assert size_limit.enforce(archives, int(full * 1.2)).removed == 0
+    assert size_limit.enforce_limit(archives, int(full * 1.2)).removed == 0
 
 
 def test_archive_used_after_planning_is_kept(
     several: list[Archive], archives: Archives, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    planned = size_limit.plan(archives, 1)
+    planned = size_limit.plan_removal(archives, 1)
     archives.touch([several[4].sha256])
-    monkeypatch.setattr(size_limit, "plan", lambda *_, **__: planned)
+    monkeypatch.setattr(size_limit, "plan_removal", lambda *_, **__: planned)
     told: list[str] = []
-    size_limit.enforce(archives, 1, forget=told.append)
+    size_limit.enforce_limit(archives, 1, forget=told.append)
     assert left(archives) == {"4"}
     assert several[4].sha256 not in told
     assert not list(check(archives))
@@ -100,5 +100,5 @@ def test_archive_larger_than_the_limit_does_not_remove_others(
     full = size_limit.store_size(archives)
     add(made.wheel({"demo/big.txt": made.text(7, 20 * TEXT)}), "demo-B-py3-none-any.whl")
     clock.now += 86400
-    size_limit.enforce(archives, int(full * 1.2))
+    size_limit.enforce_limit(archives, int(full * 1.2))
     assert left(archives) == set("012345")

@@ -50,7 +50,7 @@ def _story(archives: Archives, clock: Clock, steps: list[tuple[str, int]], share
     stored = {one.sha256 for one in archives.listing()}
     told: list[str] = []
     room = max(1, int(size_limit.store_size(archives) * share))
-    done = size_limit.enforce(archives, room, spared=spared, forget=told.append)
+    done = size_limit.enforce_limit(archives, room, spared=spared, forget=told.append)
     left = {one.sha256 for one in archives.listing()}
     assert (pinned | spared) & stored <= left
     assert sorted(told) == sorted(stored - left)

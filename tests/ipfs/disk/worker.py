@@ -41,9 +41,9 @@ def main(folder: str, seed: str) -> None:
             size_limit.trim(archives, 0, keep=-60)
         elif what == "limit":
             room = size_limit.store_size(archives) * 3 // 4
-            for one in size_limit.plan(archives, room, keep=-60).archives:
+            for one in size_limit.plan_removal(archives, room, keep=-60).archives:
                 print("gone", one.sha256, flush=True)
-            size_limit.enforce(archives, room, keep=-60, settled=-60, grace=-60)
+            size_limit.enforce_limit(archives, room, keep=-60, settled=-60, grace=-60)
         else:
             compact(store, dead=0.05)
 

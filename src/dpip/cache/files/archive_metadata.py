@@ -15,7 +15,7 @@ from dpip.simple.repository import FileNotFound, FileUnreadable, UpstreamInvalid
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from dpip.ipfs.archive.store import StoredArchive
+    from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.archive.zips import Steps
 
     Read = Callable[[int, int], Awaitable[bytes]]

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.protocols import FileFetcher
-    from dpip.ipfs.archive.store import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.owner_files import Audience

@@ -21,7 +21,7 @@ from dpip.cache.files.archive_metadata import (
     read_wheel_metadata,
 )
 from dpip.cache.protocols import fetcher_for
-from dpip.ipfs.archive.store import RemoteStoreError
+from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.archive.zips import TAIL
 from dpip.simple.archive_metadata import MAX_METADATA
 from dpip.simple.client.index_client import metadata_url
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.files.partial_download import Editions, PartialDownload
     from dpip.cache.protocols import FileFetcher
-    from dpip.ipfs.archive.store import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.simple.client.index_client import FileStream
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord

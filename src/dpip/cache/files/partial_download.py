@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.system.files import open_shared, read_at, remove
 from dpip.home import disk_errors
-from dpip.ipfs.archive.store import StoredArchive
-from dpip.ipfs.unixfs.importer import FileHasher
+from dpip.ipfs.archive import StoredArchive
+from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.repository import FileUnreadable
 
 if TYPE_CHECKING:

@@ -18,11 +18,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.cache.protocols import fetcher_for
-from dpip.ipfs.archive.store import is_sha256
-from dpip.ipfs.cid import DAG_PB, RAW
-from dpip.ipfs.disk.leaves import RestrictedBlockstore
+from dpip.ipfs import DAG_PB, RAW
+from dpip.ipfs.archive import is_sha256
+from dpip.ipfs.disk import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidBlock, NotFound
-from dpip.ipfs.unixfs.dag import children, get
+from dpip.ipfs.unixfs import children, get
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.owner_files import OwnerFiles, ReaderFiles
@@ -32,9 +32,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
 
     from dpip.cache.protocols import FileFetcher
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs.disk import Archives
     from dpip.simple.routing import Routes
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dpip.cache.protocols import fetcher_for
-from dpip.ipfs.archive.store import SharedArchiveStore
+from dpip.ipfs.archive import SharedArchiveStore
 from dpip.simple.client.index_client import is_retryable
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.response import Validators
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from dpip.base.errors import DpipError
     from dpip.cache.files.traffic import MissReason
     from dpip.cache.protocols import FileFetcher
-    from dpip.ipfs.archive.store import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.simple.client.index_client import FileStream, Range
     from dpip.store.catalog.file_records import FileRecord
 

@@ -20,10 +20,10 @@ from starlette.responses import StreamingResponse
 from dpip.base.errors import DpipError
 from dpip.features.guard.policy import CHECK_AGE, MAX_REMEMBERED
 from dpip.features.guard.rules import ContentBlocked, NoticeKind, version_of
-from dpip.ipfs.cid import CID, DAG_PB, RAW
+from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
-from dpip.ipfs.gateway.request import requested_path
-from dpip.ipfs.unixfs.dag import children, get
+from dpip.ipfs.gateway import requested_path
+from dpip.ipfs.unixfs import children, get
 from dpip.simple.server.requests import client_address
 from dpip.simple.server.responses import begun, checked_throughout, holding_back_last
 
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
     from dpip.features.guard.policy import Guard
     from dpip.features.guard.rules import Notice
-    from dpip.ipfs.blockstore import Block, Blockstore
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs import Block, Blockstore
+    from dpip.ipfs.disk import Archives
     from dpip.simple.server.file_responses import FileHandler, RequestedFile
     from dpip.simple.server.responses import Handler
 

@@ -16,7 +16,7 @@ from dpip.features.published import ipfs_content, kubo, refresh_heads
 from dpip.features.published.followed import open_followed_indexes
 from dpip.features.published.indexes import Subscription, publish_changes
 from dpip.features.published.subscribed import PublishedIndex
-from dpip.ipfs.disk.findings import FileFinding
+from dpip.ipfs.disk import FileFinding
 from dpip.ipfs.errors import NotFound
 from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.published.indexes import Publication
-    from dpip.ipfs.ipns.keys import PrivateKey
+    from dpip.ipfs.ipns import PrivateKey
     from dpip.settings import Settings
     from dpip.simple.model import File
 

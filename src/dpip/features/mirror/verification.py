@@ -21,8 +21,7 @@ from dpip.features.mirror.rules.filtered_source import FilteredPages
 from dpip.features.mirror.rules.read_metadata import MetadataFilter, read_sidecars
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.home import Home
-from dpip.ipfs.disk.findings import FileFinding
-from dpip.ipfs.disk.store import INDEX
+from dpip.ipfs.disk import INDEX, FileFinding
 from dpip.simple import provenance
 from dpip.simple.model import Project
 from dpip.simple.provenance import VerificationResult

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from dpip.features.peers.transfer.server import KnowsKey
-    from dpip.ipfs.archive.store import StoredArchive
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID
+    from dpip.ipfs.archive import StoredArchive
     from dpip.node.index import Index
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.stores import Stores

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
     from dpip.features.peers.peer import LocalNode, Peer
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID
     from koinode.network.transport import Addresses
 
 ROOT = "/peer/v1/"

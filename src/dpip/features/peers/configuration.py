@@ -15,8 +15,8 @@ from dpip.features.peers.operations import contact_url
 from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import ipns_names
 from dpip.home import Home
-from dpip.ipfs.archive.store import is_sha256
-from dpip.ipfs.ipns.keys import parse_name
+from dpip.ipfs.archive import is_sha256
+from dpip.ipfs.ipns import parse_name
 from dpip.simple.routing import DEFAULT_SOURCE
 from koinode import KoiError, KoiNetNode
 from koinode.network.address import endpoint
@@ -25,7 +25,7 @@ from koinode.network.contact import Contact
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.store.state import State

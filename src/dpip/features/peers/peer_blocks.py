@@ -7,14 +7,13 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from dpip.ipfs.errors import InvalidArgument, NotFound
-from dpip.ipfs.remote.gateways import DirectHttp, GatewayBlockstore, GatewayClient
+from dpip.ipfs.remote import DirectHttp, GatewayBlockstore, GatewayClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
-    from dpip.ipfs.blockstore import Block
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.remote.connections import Dial
+    from dpip.ipfs import CID, Block
+    from dpip.ipfs.remote import Dial
 
 MAX_PEERS = 5
 REFRESH_INTERVAL = 2.0

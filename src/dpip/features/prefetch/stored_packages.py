@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.features.prefetch.projects import InstallTask
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs.disk import Archives
     from dpip.resolver.fetch.page_parser import ParsedPage
     from dpip.resolver.search.facts import Dependencies
     from dpip.settings import Settings

@@ -18,7 +18,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
 from dpip.features.private.packages import format_time
 from dpip.home import disk_errors
-from dpip.ipfs.unixfs.importer import FileHasher
+from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.archive_metadata import describe
 from dpip.simple.filenames import is_distribution_of
 from dpip.simple.page import Freshness, PageRequest
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.cache.pages.cache import PageCache
     from dpip.features.private.packages import ImportedFile, PrivatePackages
-    from dpip.ipfs.archive.store import ArchiveStore
+    from dpip.ipfs.archive import ArchiveStore
     from dpip.store.catalog.catalog import Catalog
 
 READ_SIZE = 2**20

@@ -10,15 +10,13 @@ from urllib.parse import urlsplit
 
 from dpip.features.published.ipfs_content import keys, records
 from dpip.ipfs.errors import InvalidKey
-from dpip.ipfs.gateway.routing import DelegatedRouter, RoutingPeer
-from dpip.ipfs.ipns.keystore import SELF
-from dpip.ipfs.multibase import encode_base58
+from dpip.ipfs.gateway import DelegatedRouter, RoutingPeer
+from dpip.ipfs.ipns import SELF, peer_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID, Blockstore
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -81,7 +79,7 @@ def own_provider(settings: Settings, port: int) -> RoutingPeer | None:
         return None
     try:
         # Helia ignores providers whose ID is not in base58.
-        return RoutingPeer(encode_base58(keys(settings).get(SELF).name.multihash), addresses)
+        return RoutingPeer(peer_id(keys(settings).get(SELF).name), addresses)
     except InvalidKey as error:
         log.warning("IPFS clients cannot find this node as a provider: %s", error)
         return None

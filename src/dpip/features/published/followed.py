@@ -19,10 +19,10 @@ from dpip.features.published.keep import Keeper
 from dpip.features.published.refresh_heads import refresh
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import SCHEME, OrderedIndexes, PublishedIndex
+from dpip.ipfs import CachedBlockstore, FailoverBlockstore, SingleFlight
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.remote.gateways import GatewayBlockstore, in_thread
-from dpip.ipfs.unixfs.traverse import changed_entries
-from dpip.ipfs.wrappers import CachedBlockstore, FailoverBlockstore, SingleFlight
+from dpip.ipfs.remote import GatewayBlockstore, in_thread
+from dpip.ipfs.unixfs import changed_entries
 from dpip.simple.repository import ProjectNotFound
 from dpip.store.content_store import splits_archives
 
@@ -33,11 +33,10 @@ if TYPE_CHECKING:
     from dpip.cache.pages.cache import PageCache
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.published.merged import MergedFiles
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.leaves import ArchiveBlockstore
-    from dpip.ipfs.remote.connections import Dial
-    from dpip.ipfs.unixfs.files import Extent
+    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs.disk import ArchiveBlockstore
+    from dpip.ipfs.remote import Dial
+    from dpip.ipfs.unixfs import Extent
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
 

@@ -21,24 +21,20 @@ from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.base.timeouts import Timeouts
 from dpip.features.published.publish import Publisher, project_changes
 from dpip.home import Home
-from dpip.ipfs.cid import CID
-from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs import CID
+from dpip.ipfs.disk import Pins
 from dpip.ipfs.errors import InvalidArgument, InvalidPath, IpfsError, NotFound
-from dpip.ipfs.ipns.dnslink import is_domain
-from dpip.ipfs.ipns.keys import parse_name
-from dpip.ipfs.ipns.record_stores import DiskRecords
-from dpip.ipfs.remote.addresses import gateway_url, parse_address
+from dpip.ipfs.ipns import DiskRecords, is_domain, parse_name
+from dpip.ipfs.remote import gateway_url, parse_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
     from dpip.features.published.publish import ProjectChange, PublishedHead
-    from dpip.ipfs import ipns
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.disk.archives import Archives
-    from dpip.ipfs.ipns.keys import PrivateKey
-    from dpip.ipfs.ipns.record_stores import RecordStore
+    from dpip.ipfs import Blockstore, ipns
+    from dpip.ipfs.disk import Archives
+    from dpip.ipfs.ipns import PrivateKey, RecordStore
     from dpip.store.catalog.catalog import Catalog
 
 ONLY = "only:"

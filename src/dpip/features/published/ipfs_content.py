@@ -11,16 +11,14 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from dpip.home import Home
-from dpip.ipfs.disk.leaves import ArchiveBlockstore
-from dpip.ipfs.disk.pins import Pins
-from dpip.ipfs.ipns.keystore import Keystore
-from dpip.ipfs.ipns.record_stores import DiskRecords
+from dpip.ipfs.disk import ArchiveBlockstore, Pins
+from dpip.ipfs.ipns import DiskRecords, Keystore
 from dpip.store import content_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
 
 

@@ -24,23 +24,17 @@ from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published.snapshot import FILE_LIST
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE, put_file
-from dpip.ipfs.blockstore import Block, MemoryBlockstore
-from dpip.ipfs.cid import CID, DAG_PB, inline
-from dpip.ipfs.codecs import dagpb
-from dpip.ipfs.disk.pins import PARTIAL, Pins
-from dpip.ipfs.disk.store import Batch
+from dpip.ipfs import CID, DAG_PB, Block, BlockstoreWrapper, MemoryBlockstore, inline, unixfs
+from dpip.ipfs.disk import PARTIAL, Batch, Pins
 from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwritable
-from dpip.ipfs.unixfs import dag, files, hamt
-from dpip.ipfs.unixfs.nodes import Kind
-from dpip.ipfs.wrappers import BlockstoreWrapper
+from dpip.ipfs.unixfs import Kind, named_links
 from dpip.simple import json_codec
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.disk.archives import Archives
-    from dpip.ipfs.disk.leaves import ArchiveBlockstore
+    from dpip.ipfs import Blockstore
+    from dpip.ipfs.disk import ArchiveBlockstore, Archives
     from dpip.simple.model import File
 
 log = logging.getLogger(__name__)
@@ -97,7 +91,7 @@ class Keeper:
     def keep_pages(self, root: CID, name: str) -> None:
         """Store the way to a project, and its pages. Raises NoLink if there is no such project."""
         self._hold(root)
-        folder = dag.resolve(self.blocks, root, [name]).cid
+        folder = unixfs.resolve(self.blocks, root, [name]).cid
         self._keep_file(folder, JSON_PAGE)
         # Only plain pip needs this one, so the node does without it.
         with contextlib.suppress(IpfsError):
@@ -106,7 +100,7 @@ class Keeper:
     def keep_files(self, root: CID, name: str) -> None:
         """Make a project's stored archives available by their CIDs, with their metadata files."""
         with contextlib.suppress(NoLink, InvalidPath, DpipError):
-            folder = dag.resolve(self.blocks, root, [name]).cid
+            folder = unixfs.resolve(self.blocks, root, [name]).cid
             page = json_codec.decode_project(self._keep_file(folder, JSON_PAGE))
             for file in page.files:
                 with contextlib.suppress(NoLink):
@@ -114,11 +108,11 @@ class Keeper:
 
     def missing_file(self, root: CID, name: str) -> CID | None:
         """Return one of a project's archives that the home has in no form, or None."""
-        folder, archives = dag.resolve(self.blocks, root, [name]).cid, self._archives
+        folder, archives = unixfs.resolve(self.blocks, root, [name]).cid, self._archives
         for file in reversed(json_codec.decode_project(self._keep_file(folder, JSON_PAGE)).files):
             if not (file.sha256 and archives.files.find(file.sha256, file.filename)):
                 with contextlib.suppress(NoLink):
-                    cid = dag.resolve(self.blocks, folder, [file.filename]).cid
+                    cid = unixfs.resolve(self.blocks, folder, [file.filename]).cid
                     if not archives.store.has(cid):
                         return cid
         return None
@@ -171,9 +165,9 @@ class Keeper:
     def _keep_file(self, folder: CID, filename: str) -> bytes:
         """Store and return a small file; nothing if there is none, or if it is too large."""
         with contextlib.suppress(NoLink):
-            cid = dag.resolve(self.blocks, folder, [filename]).cid
-            if files.size(self.blocks, cid) <= MAX_PAGE:
-                return b"".join(files.read(self.blocks, cid))
+            cid = unixfs.resolve(self.blocks, folder, [filename]).cid
+            if unixfs.size(self.blocks, cid) <= MAX_PAGE:
+                return b"".join(unixfs.read(self.blocks, cid))
         return b""
 
     def _keep_archive(self, folder: CID, file: File) -> None:
@@ -184,10 +178,10 @@ class Keeper:
                 return
             if self._add_archives:
                 archives.add(sha256, split=False)
-        dag.resolve(self.blocks, folder, [file.filename])
+        unixfs.resolve(self.blocks, folder, [file.filename])
         if file.core_metadata is None:
             return
-        wanted = dag.resolve(self.blocks, folder, [f"{file.filename}.metadata"]).cid
+        wanted = unixfs.resolve(self.blocks, folder, [f"{file.filename}.metadata"]).cid
         if whole is not None and not archives.store.has(wanted):
             # The publisher may be gone by now, and the wheel has the same bytes.
             with contextlib.suppress(NotAWheel, OSError):
@@ -224,7 +218,7 @@ def fetch_dag(
     def read(cid: CID) -> tuple[bytes, bool]:
         # Leaves inside other archives do not count: those may be removed later, or be private.
         is_stored = inline(cid) is not None or store.has(cid)
-        return dag.get(store if is_stored or network is None else network, cid), is_stored
+        return unixfs.get(store if is_stored or network is None else network, cid), is_stored
 
     with ThreadPoolExecutor(AT_ONCE, "fetch") as threads, contextlib.ExitStack() as ending:
         batch = Batch(store)
@@ -255,7 +249,7 @@ def _check_space(archives: Archives) -> None:
 
 
 def _stated_size(cid: CID, data: bytes) -> int:
-    links = dagpb.decode(data).links if cid.codec == DAG_PB else ()
+    links = named_links(data) if cid.codec == DAG_PB else ()
     return len(data) + sum(link.tsize for link in links)
 
 
@@ -264,9 +258,9 @@ def _pairs(
 ) -> Iterable[tuple[CID, CID | None]]:
     """Return the children of a block, each with the child of the same name in its old version."""
     if old is None or not cid.codec == old.codec == DAG_PB or not store.has(old):
-        return [(child, None) for child in dag.children(cid, data)]
-    before = {link.name: link.cid for link in dagpb.decode(store.get(old)).links}
-    return [(link.cid, before.get(link.name)) for link in dagpb.decode(data).links]
+        return [(child, None) for child in unixfs.children(cid, data)]
+    before = {link.name: link.cid for link in named_links(store.get(old))}
+    return [(link.cid, before.get(link.name)) for link in named_links(data)]
 
 
 def _stored_entries(store: Blockstore, root: CID) -> Iterator[str]:
@@ -278,8 +272,8 @@ def _stored_entries(store: Blockstore, root: CID) -> Iterator[str]:
             continue
         seen.add(cid)
         with contextlib.suppress(IpfsError):
-            entry = dag.load(store, cid)
-            prefix = hamt.digits(hamt.width(entry)) if entry.kind is Kind.HAMT else 0
+            entry = unixfs.load(store, cid)
+            prefix = unixfs.prefix_length(entry) if entry.kind is Kind.HAMT else 0
             for link in entry.links:
                 if link.name[prefix:] and store.has(link.cid):
                     yield link.name[prefix:]

@@ -14,7 +14,7 @@ from dpip.features.published.indexes import Subscription
 from dpip.features.published.reading import keep_whole
 from dpip.features.published.subscribed import NoHead
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.remote.gateways import in_thread
+from dpip.ipfs.remote import in_thread
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from dpip.features.published.followed import FollowedIndexes
     from dpip.features.published.keep import Keeper
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID
     from dpip.store.catalog.file_records import FileRecord
 
     Current = Callable[[], FollowedIndexes]

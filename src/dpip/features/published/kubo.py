@@ -26,29 +26,20 @@ from dpip.features.published.indexes import PUBLISHED, UNFINISHED, Subscription,
 from dpip.features.published.ipfs_content import keys, records
 from dpip.features.published.keep import WHOLE
 from dpip.home import Home
-from dpip.ipfs.cid import RAW, inline
-from dpip.ipfs.disk.archives import PIN
-from dpip.ipfs.disk.leaves import ArchiveBlockstore
-from dpip.ipfs.disk.pins import PARTIAL, Pins
+from dpip.ipfs import RAW, FailoverBlockstore, inline, unixfs
+from dpip.ipfs.disk import PARTIAL, PIN, ArchiveBlockstore, Pins
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
-from dpip.ipfs.ipns.keys import parse_name
-from dpip.ipfs.ipns.keystore import SELF
-from dpip.ipfs.kubo.blockstore import KuboBlockstore
-from dpip.ipfs.kubo.engine import Holdings, KuboEngine
-from dpip.ipfs.kubo.follow import NameFollower
-from dpip.ipfs.kubo.rpc import Kubo
-from dpip.ipfs.remote.addresses import server_url
-from dpip.ipfs.unixfs import dag
-from dpip.ipfs.wrappers import FailoverBlockstore
+from dpip.ipfs.ipns import SELF, parse_name
+from dpip.ipfs.kubo import Holdings, Kubo, KuboBlockstore, KuboEngine, NameFollower
+from dpip.ipfs.remote import server_url
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
 
 SYNC_INTERVAL = 1.0
@@ -281,4 +272,4 @@ class _PublicContent:
         return self._store.has(cid) and not self._private.is_private_block(cid)
 
     def _children(self, cid: CID) -> list[CID]:
-        return [] if cid.codec == RAW else dag.children(cid, dag.get(self._store, cid))
+        return [] if cid.codec == RAW else unixfs.children(cid, unixfs.get(self._store, cid))

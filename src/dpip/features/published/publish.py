@@ -27,12 +27,8 @@ from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published import tree
 from dpip.features.published.tree import PAGE, PROFILE, PublishedFile, RootPage, write_project
 from dpip.home import PUBLISHED_INDEX_FORMAT
-from dpip.ipfs import ipns
-from dpip.ipfs.cid import CID, RAW
-from dpip.ipfs.codecs import dagpb
-from dpip.ipfs.unixfs import hamt
-from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.wrappers import BufferedBlockstore
+from dpip.ipfs import CID, RAW, BufferedBlockstore, ipns, unixfs
+from dpip.ipfs.unixfs import Directory, named_links
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.sqlite import open_database
 
@@ -40,10 +36,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
     from pathlib import Path
 
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.codecs.dagpb import Link
-    from dpip.ipfs.disk.archives import Archive, Archives
-    from dpip.ipfs.ipns.keys import PrivateKey
+    from dpip.ipfs import Blockstore
+    from dpip.ipfs.disk import Archive, Archives
+    from dpip.ipfs.ipns import PrivateKey
+    from dpip.ipfs.unixfs import Link
     from dpip.simple.model import File, Project
     from dpip.store.catalog.catalog import Catalog
 
@@ -296,7 +292,7 @@ class Publisher:
 
 def _slots(name: str) -> bytes:
     """Return a sort key that orders names like the root's HAMT."""
-    return hamt.key(name).to_bytes(8, "big")
+    return unixfs.hash_name(name).to_bytes(8, "big")
 
 
 def project_changes(
@@ -361,7 +357,7 @@ def tsize(archives: Archives, archive: Archive) -> int:
     if archive.root.codec == RAW:
         return archive.size
     block = archives.store.get(archive.root)
-    return len(block) + sum(link.tsize for link in dagpb.decode(block).links)
+    return len(block) + sum(link.tsize for link in named_links(block))
 
 
 def _identity(etag: str, files: dict[str, PublishedFile]) -> str:

@@ -14,22 +14,18 @@ from dpip.features.published.keep import Keeper, fetch_dag
 from dpip.features.published.refresh_heads import refresh, with_key
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import IndexUnavailable
+from dpip.ipfs import FailoverBlockstore, unixfs
 from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable
-from dpip.ipfs.gateway.content import ContentSource, resolve_names
-from dpip.ipfs.gateway.request import ContentPath
-from dpip.ipfs.ipns.dnslink import DnsLinks
-from dpip.ipfs.remote.addresses import gateway_url, parse_address
-from dpip.ipfs.remote.gateways import GatewayBlockstore
-from dpip.ipfs.unixfs import dag
-from dpip.ipfs.wrappers import FailoverBlockstore
+from dpip.ipfs.gateway import ContentPath, ContentSource, resolve_names
+from dpip.ipfs.ipns import DnsLinks
+from dpip.ipfs.remote import GatewayBlockstore, gateway_url, parse_address
 from dpip.store.content_store import ipfs_errors
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
 
 
@@ -91,7 +87,7 @@ def resolve(settings: Settings, store: Blockstore, address: str) -> CID:
     dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
     source = ContentSource(store, ipfs_content.records(settings), time.time_ns, dns)
     root, segments, _ = resolve_names(source, path)
-    return dag.resolve(store, root, segments).cid
+    return unixfs.resolve(store, root, segments).cid
 
 
 def look_up(settings: Settings, name: str, gateways: tuple[str, ...] = ()) -> None:
@@ -137,7 +133,7 @@ def check_root(settings: Settings, followed: Subscription) -> None:
         return
     with opened(replace(settings, followed_indexes=(str(followed),)), path) as store:
         try:
-            dag.get(store, dag.split(path)[0])
+            unixfs.get(store, unixfs.split(path)[0])
         except IpfsError as error:
             raise IndexUnavailable(f"cannot read the index {followed.label}: {error}") from None
 
@@ -149,7 +145,7 @@ def keep_index(
     path = followed.path(settings.home) or ""
     with ipfs_content.opened(settings) as local, open_network(settings, path) as network:
         keeper = Keeper(followed.label, local, local, network, add_archives=False)
-        keep_whole(keeper, dag.split(path)[0], progress=progress)
+        keep_whole(keeper, unixfs.split(path)[0], progress=progress)
 
 
 def keep_whole(

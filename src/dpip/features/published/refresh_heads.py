@@ -29,15 +29,13 @@ from dpip.features.published.merged import SavedListings
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import NoHead
 from dpip.home import Home, disk_errors, prepare
-from dpip.ipfs import ipns
-from dpip.ipfs.cid import CID
+from dpip.ipfs import CID, ipns
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.ipns.dnslink import DnsLinks
-from dpip.ipfs.ipns.keys import parse_name
-from dpip.ipfs.remote.gateways import in_thread
+from dpip.ipfs.ipns import DnsLinks, parse_name
+from dpip.ipfs.remote import in_thread
 
 if TYPE_CHECKING:
-    from dpip.ipfs.remote.gateways import Remote
+    from dpip.ipfs.remote import Remote
     from dpip.settings import Settings
 
 

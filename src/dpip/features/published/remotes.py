@@ -15,14 +15,13 @@ from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import origin, without_credentials
 from dpip.features.published import kubo
 from dpip.ipfs.errors import Unavailable
-from dpip.ipfs.kubo.blockstore import KuboBlockstore
-from dpip.ipfs.remote.gateways import Answer, GatewayClient
+from dpip.ipfs.kubo import KuboBlockstore
+from dpip.ipfs.remote import Answer, GatewayClient
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from dpip.ipfs.remote.connections import HttpRequest
-    from dpip.ipfs.remote.gateways import Remote
+    from dpip.ipfs.remote import HttpRequest, Remote
     from dpip.settings import Settings
 
 TIMEOUT = 20.0

@@ -18,8 +18,8 @@ from dpip.ipfs.errors import NotFound
 from dpip.store.content_store import ipfs_errors
 
 if TYPE_CHECKING:
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.ipns.keys import PrivateKey
+    from dpip.ipfs import Blockstore
+    from dpip.ipfs.ipns import PrivateKey
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)

@@ -22,16 +22,10 @@ from typing import TYPE_CHECKING
 
 from dpip.features.published import tree
 from dpip.features.published.publish import tsize
-from dpip.ipfs import car
-from dpip.ipfs.blockstore import MemoryBlockstore
-from dpip.ipfs.cid import RAW
-from dpip.ipfs.disk.leaves import ArchiveBlockstore
-from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs import RAW, BufferedBlockstore, FailoverBlockstore, MemoryBlockstore, car, unixfs
+from dpip.ipfs.disk import ArchiveBlockstore, Pins
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.unixfs import dag
-from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.traverse import walk
-from dpip.ipfs.wrappers import BufferedBlockstore, FailoverBlockstore
+from dpip.ipfs.unixfs import Directory, walk
 from dpip.simple.archive_metadata import read_metadata, requires_python
 from dpip.simple.model import File, Project, versions_of
 from dpip.store.content_store import NotInStore
@@ -40,9 +34,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
     from typing import BinaryIO
 
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs.disk import Archives
 
     ShowProgress = Callable[[int, int], object]
     """Gets the total and the finished part, in bytes."""
@@ -159,7 +152,7 @@ def _cids(store: Blockstore, root: CID, known: Collection[bytes]) -> Iterator[CI
         if (cid := stack.pop()).multihash not in seen:
             seen.add(cid.multihash)
             yield cid
-            stack += () if cid.codec == RAW else dag.children(cid, dag.get(store, cid))
+            stack += () if cid.codec == RAW else unixfs.children(cid, unixfs.get(store, cid))
 
 
 def write_car(

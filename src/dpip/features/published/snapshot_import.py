@@ -24,12 +24,11 @@ from dpip.features.published.keep import IMPORTED
 from dpip.features.published.snapshot import SnapshotFile
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.home import disk_errors
-from dpip.ipfs import car
-from dpip.ipfs.archive.store import is_sha256
-from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs import car, unixfs
+from dpip.ipfs.archive import is_sha256
+from dpip.ipfs.disk import Pins
 from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
-from dpip.ipfs.unixfs import dag, files
-from dpip.ipfs.unixfs.traverse import walk
+from dpip.ipfs.unixfs import walk
 from dpip.simple import json_codec
 from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
@@ -42,9 +41,8 @@ if TYPE_CHECKING:
 
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.features.published.snapshot import ShowProgress
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs.disk import Archives
     from dpip.store.catalog.catalog import Catalog
 
 MAX_FILES = 200_000
@@ -130,8 +128,8 @@ def _blaming(path: Path, part: str) -> Iterator[None]:
 def _listed(path: Path, blocks: Blockstore, root: CID, folder: Path) -> list[VerifiedFile]:
     """Return the files on the pages of an index."""
     with _blaming(path, "the list of projects"):
-        entry = dag.load(blocks, root)
-        links = [] if entry.is_file else list(islice(dag.entries(blocks, entry), MAX_FILES + 1))
+        entry = unixfs.load(blocks, root)
+        links = [] if entry.is_file else list(islice(unixfs.entries(blocks, entry), MAX_FILES + 1))
     found: list[VerifiedFile] = []
     for link in links:
         if is_valid_name(link.name) and normalize(link.name) == link.name:
@@ -147,15 +145,15 @@ def _of_project(
     path: Path, blocks: Blockstore, name: str, directory: CID, folder: Path
 ) -> Iterator[VerifiedFile]:
     with _blaming(path, f"the page of {name}"):
-        cid = dag.resolve(blocks, directory, [JSON_PAGE]).cid
-        page = json_codec.decode_project(b"".join(files.read(blocks, cid, 0, MAX_PAGE)))
+        cid = unixfs.resolve(blocks, directory, [JSON_PAGE]).cid
+        page = json_codec.decode_project(b"".join(unixfs.read(blocks, cid, 0, MAX_PAGE)))
         for file in page.files:
             if not is_sha256(file.sha256 or "") or not is_safe_filename(file.filename):
                 raise UpstreamInvalid(f"{file.filename!r} has an invalid name or no SHA-256")
     for file in page.files:
         with _blaming(path, file.filename):
-            cid, sha256 = dag.resolve(blocks, directory, [file.filename]).cid, file.sha256 or ""
-            listed = SnapshotFile(name, file.filename, sha256, files.size(blocks, cid))
+            cid, sha256 = unixfs.resolve(blocks, directory, [file.filename]).cid, file.sha256 or ""
+            listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
         yield VerifiedFile(listed, cid, folder / f"{sha256}-{cid}")
 
 
@@ -167,7 +165,7 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
     for each in everything:
         digest = hashlib.sha256()
         with _blaming(path, each.file.filename), each.path.open("wb") as target:
-            for piece in files.read(index.blocks, each.cid):
+            for piece in unixfs.read(index.blocks, each.cid):
                 digest.update(piece)
                 with disk_errors(folder):
                     done += target.write(piece)

@@ -20,10 +20,9 @@ from msgspec import structs
 
 from dpip.cache.protocols import FilteringFetcher
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
-from dpip.ipfs.cid import RAW
+from dpip.ipfs import RAW, unixfs
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
-from dpip.ipfs.remote.gateways import in_thread
-from dpip.ipfs.unixfs import dag, files
+from dpip.ipfs.remote import in_thread
 from dpip.simple import html_codec, json_codec, root
 from dpip.simple.client.index_client import Fetched, FileStream, Range
 from dpip.simple.model import is_valid_name
@@ -42,8 +41,7 @@ if TYPE_CHECKING:
     from dpip.base.timeouts import Timeouts
     from dpip.cache.protocols import PageFetcher
     from dpip.features.published.keep import Keeper
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID, Blockstore
     from dpip.simple.model import File, ProjectEntry
 
 
@@ -114,7 +112,7 @@ class PublishedIndex:
                 raise NoHead(why.message, hint=why.hint, retry_after=0)
             raise NoHead(f"no record is known for the index {self.label}", retry_after=0)
         with _map_errors(UpstreamInvalid):
-            cid, segments = dag.split(target)
+            cid, segments = unixfs.split(target)
         if segments:
             # Gateways would serve another directory than the one that is read and verified here.
             raise UpstreamInvalid(f"the record of {self.label} points to a path, not to a CID")
@@ -124,7 +122,7 @@ class PublishedIndex:
         """Return the names of all projects, including those that the root page leaves out."""
 
         def read() -> list[str]:
-            links = dag.entries(self._store, dag.load(self._store, self.root()))
+            links = unixfs.entries(self._store, unixfs.load(self._store, self.root()))
             names = [link.name for link in islice(links, MAX_PROJECTS + 1)]
             if len(names) > MAX_PROJECTS:
                 raise UpstreamInvalid(f"the index has more than {MAX_PROJECTS} projects")
@@ -195,7 +193,7 @@ class PublishedIndex:
     ) -> AsyncIterator[FileStream]:
         """Open a file of the index at `offset`."""
         cid = await self._run(lambda: self._resolve(url))
-        size = await self._run(lambda: files.size(self._store, cid))
+        size = await self._run(lambda: unixfs.size(self._store, cid))
         validators = Validators(etag=f'"{cid}"')
         start = offset if known is None or known.etag in {None, validators.etag} else 0
         chunks = self._chunks(cid, start)
@@ -207,29 +205,29 @@ class PublishedIndex:
     async def read(self, url: str, limit: int) -> bytes:
         """Return a small file. Raises UpstreamInvalid if it is larger than `limit`."""
         cid = await self._run(lambda: self._resolve(url))
-        if await self._run(lambda: files.size(self._store, cid)) > limit:
+        if await self._run(lambda: unixfs.size(self._store, cid)) > limit:
             raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
         store = self.keeper.blocks if self.keeper and url.endswith(".metadata") else self._store
-        return await self._run(lambda: b"".join(files.read(store, cid)))
+        return await self._run(lambda: b"".join(unixfs.read(store, cid)))
 
     async def read_tail(self, url: str, length: int) -> Range:
         """Return the last bytes of a file."""
         cid = await self._run(lambda: self._resolve(url))
-        size = await self._run(lambda: files.size(self._store, cid))
+        size = await self._run(lambda: unixfs.size(self._store, cid))
         return await self._range(cid, max(0, size - length), size, size)
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return a range of a file."""
         cid = await self._run(lambda: self._resolve(url))
-        size = await self._run(lambda: files.size(self._store, cid))
+        size = await self._run(lambda: unixfs.size(self._store, cid))
         return await self._range(cid, offset, min(size, offset + length), size)
 
-    async def leaves(self, url: str) -> list[files.Extent]:
+    async def leaves(self, url: str) -> list[unixfs.Extent]:
         """Return the raw leaves of a file without reading them; none if it has another layout."""
 
-        def read() -> list[files.Extent]:
-            cid, found = self._resolve(url), list[files.Extent]()
-            for leaf in files.extents(self._store, cid) if cid.codec != RAW else ():
+        def read() -> list[unixfs.Extent]:
+            cid, found = self._resolve(url), list[unixfs.Extent]()
+            for leaf in unixfs.extents(self._store, cid) if cid.codec != RAW else ():
                 if leaf.data is not None or leaf.length > MAX_LEAF_SIZE or len(found) > MAX_LEAVES:
                     return []
                 found.append(leaf)
@@ -238,7 +236,7 @@ class PublishedIndex:
         return await self._run(read)
 
     async def _range(self, cid: CID, start: int, stop: int, size: int) -> Range:
-        data = await self._run(lambda: b"".join(files.read(self._store, cid, start, stop)))
+        data = await self._run(lambda: b"".join(unixfs.read(self._store, cid, start, stop)))
         return Range(data, start, size)
 
     def _page(self, name: str, known: Validators | None) -> Fetched:
@@ -250,9 +248,9 @@ class PublishedIndex:
         validators = Validators(etag=f'"{cid}"')
         if known is not None and known.etag == validators.etag:
             return Fetched(None, validators)
-        if files.size(self._store, cid) > MAX_PAGE:
+        if unixfs.size(self._store, cid) > MAX_PAGE:
             raise UpstreamInvalid(f"the page of {name!r} is larger than {MAX_PAGE} bytes")
-        raw = b"".join(files.read(self._store, cid))
+        raw = b"".join(unixfs.read(self._store, cid))
         # Absolute links use the CID of the project's directory, so that they stay valid if
         # a newer head arrives between the requests for the page and the file.
         folder = self._resolve(f"{SCHEME}{project_root}")
@@ -266,12 +264,12 @@ class PublishedIndex:
         return Fetched(replace(page, files=absolute, last_serial=None), validators)
 
     def _resolve(self, url: str) -> CID:
-        cid, segments = dag.split(unquote(url.removeprefix(SCHEME)))
-        return dag.resolve(self._store, cid, segments).cid
+        cid, segments = unixfs.split(unquote(url.removeprefix(SCHEME)))
+        return unixfs.resolve(self._store, cid, segments).cid
 
     async def _chunks(self, cid: CID, start: int) -> AsyncGenerator[bytes, None]:
         """Yield a file's bytes, fetching some blocks ahead."""
-        extents = files.extents(self._store, cid, start)
+        extents = unixfs.extents(self._store, cid, start)
         window: list[asyncio.Future[bytes]] = []
         loop = asyncio.get_running_loop()
         try:
@@ -281,7 +279,7 @@ class PublishedIndex:
                     if extent is None:
                         break
                     window.append(
-                        loop.run_in_executor(self._threads, files.content, self._store, extent)
+                        loop.run_in_executor(self._threads, unixfs.content, self._store, extent)
                     )
                 if not window:
                     return

@@ -18,13 +18,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from dpip.ipfs.blockstore import Block
-from dpip.ipfs.cid import CID
-from dpip.ipfs.codecs.dagpb import Link
-from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.hamt import key
-from dpip.ipfs.unixfs.importer import FileHasher, Leaf, layout
-from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs import CID, Block
+from dpip.ipfs.unixfs import UNIXFS_V1_2025, Directory, FileHasher, Leaf, Link, hash_name, layout
 from dpip.simple import html_codec, json_codec
 from dpip.simple.model import ProjectEntry
 
@@ -32,7 +27,7 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterable, Mapping, Sequence
 
-    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs import Blockstore
     from dpip.simple.model import File, Project
 
 
@@ -157,7 +152,7 @@ END = "\U0010ffff"
 
 def is_cut(name: str) -> bool:
     """Return whether a leaf ends after this name."""
-    return key(name) % ONE_IN == 0
+    return hash_name(name) % ONE_IN == 0
 
 
 class RootPage:

@@ -1,1 +1,45 @@
-"""Archives as files: strict readers of zip and tar, and stores of whole archives by SHA-256."""
+"""Archives as files: stores of whole archives by SHA-256, and strict readers of zip and tar.
+
+An `ArchiveStore` is a local folder (`LocalArchives`) or a bucket (`open_bucket`), and returns each
+file as a `StoredArchive`. `read_tar` and the module `zips` read files inside an archive that may be
+hostile. Nothing here reads or stores blocks, so it is quick to import; `recipes` does that.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from .store import (
+    ArchiveStore,
+    LocalArchives,
+    RemoteStoreError,
+    SharedArchiveStore,
+    StoredArchive,
+    is_sha256,
+)
+from .tar_reader import read_tar
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+__all__ = [
+    "ArchiveStore",
+    "LocalArchives",
+    "RemoteStoreError",
+    "SharedArchiveStore",
+    "StoredArchive",
+    "is_sha256",
+    "open_bucket",
+    "read_tar",
+]
+
+
+def open_bucket(root: Path, url: str) -> SharedArchiveStore:
+    """Return the store at a URL such as s3://bucket/prefix; `root` is its local folder.
+
+    Does not use the network. Raises InvalidArgument for an invalid URL, and ImportError if the
+    package obstore is not installed.
+    """
+    from .bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
+
+    return BucketArchives(root, url)

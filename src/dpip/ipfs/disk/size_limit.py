@@ -109,7 +109,7 @@ def store_size(archives: Archives) -> int:
     return int(packs) + sum(file.size for file in archives.files)
 
 
-def plan(
+def plan_removal(
     archives: Archives, limit: int, *, spared: Collection[str] = (), keep: float = KEEP
 ) -> RemovalPlan:
     """Return what to remove to get below `limit` bytes.
@@ -143,7 +143,7 @@ def plan(
     return made
 
 
-def enforce(
+def enforce_limit(
     archives: Archives,
     limit: int,
     *,
@@ -156,7 +156,7 @@ def enforce(
     stop: Callable[[], bool] = lambda: False,
     progress: Callable[[int, int, str], object] = lambda *_: None,
 ) -> LimitResult:
-    """Remove archives as `plan` says, collect garbage and compact the packs.
+    """Remove archives as `plan_removal` says, collect garbage and compact the packs.
 
     `forget` is called with each SHA-256 before the archive is removed, inside the write
     transaction, and `stop` between archives. If the process is killed, the store stays valid and
@@ -165,7 +165,7 @@ def enforce(
     before = store_size(archives)
     if not limit or before <= limit:
         return LimitResult(0, 0, before)
-    made, removed = plan(archives, limit, spared=spared, keep=keep), 0
+    made, removed = plan_removal(archives, limit, spared=spared, keep=keep), 0
     for done, archive in enumerate(made.archives):
         progress(len(made.archives), done, archive.filename)
         if stop():

@@ -1,7 +1,24 @@
-"""HTTP gateway for IPFS content (https://specs.ipfs.tech/http-gateways/).
+"""HTTP servers for IPFS content (https://specs.ipfs.tech/http-gateways/).
 
-`server.GatewayServer` answers requests for the trustless gateway (blocks, CAR files and IPNS
-records, which clients verify) and the path gateway (files and directories, for clients that trust
-the server). `dispatch.answer` turns a `GatewayRequest` into a `GatewayResponse`; only `server`
-needs Starlette.
+`GatewayServer` answers requests for the trustless gateway (blocks, CAR files and IPNS records,
+which clients verify) and the path gateway (files and directories, for clients that trust the
+server). Inside it, `dispatch.answer` turns a `GatewayRequest` into a `GatewayResponse` without
+Starlette. `DelegatedRouter` tells clients who has a block. The client is in `remote`.
 """
+
+from .content import ContentSource, resolve_names
+from .request import ContentPath, requested_path
+from .routing import DelegatedRouter, RoutingPeer
+from .server import GatewayServer
+from .subdomains import Subdomain
+
+__all__ = [
+    "ContentPath",
+    "ContentSource",
+    "DelegatedRouter",
+    "GatewayServer",
+    "RoutingPeer",
+    "Subdomain",
+    "requested_path",
+    "resolve_names",
+]

@@ -6,7 +6,7 @@ are nanoseconds since the epoch, and are always arguments.
 """
 
 from .dnslink import DnsLinks, is_domain
-from .keys import PrivateKey, parse_name
+from .keys import PrivateKey, parse_name, peer_id
 from .keystore import SELF, Keystore
 from .record_stores import DiskRecords, RecordStore
 from .records import (
@@ -44,6 +44,7 @@ __all__ = [
     "next_sequence",
     "parse_name",
     "parse_time",
+    "peer_id",
     "renew",
     "republish_due",
     "verify",

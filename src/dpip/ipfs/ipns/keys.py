@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from ..cid import CID, IDENTITY, LIBP2P_KEY, multihash_of
 from ..codecs.protobuf import blob, fields, number
 from ..errors import InvalidBlock, InvalidCid, InvalidKey
-from ..multibase import decode_base58
+from ..multibase import decode_base58, encode_base58
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -189,6 +189,11 @@ def parse_name(text: str) -> CID:
     if found.codec != LIBP2P_KEY:
         raise InvalidCid(f"{text} is a {found.codec_name} CID, not an IPNS name")
     return found
+
+
+def peer_id(name: CID) -> str:
+    """Return a name as a peer ID in base58 (12D3…), which `parse_name` reads, too."""
+    return encode_base58(name.multihash)
 
 
 def _key_fields(message: bytes) -> tuple[object, bytes]:

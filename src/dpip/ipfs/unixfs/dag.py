@@ -61,6 +61,11 @@ def children(cid: CID, block: bytes) -> list[CID]:
     raise InvalidBlock(f"{cid}: cannot read {cid.codec_name}")
 
 
+def named_links(block: bytes) -> Sequence[dagpb.Link]:
+    """Return the links of a DAG-PB block, with their names and sizes. Raises InvalidBlock."""
+    return dagpb.decode(block).links
+
+
 def read_json(block: bytes) -> Any:
     """Decode a DAG-JSON block, with links as CIDs. Raises InvalidBlock."""
     try:

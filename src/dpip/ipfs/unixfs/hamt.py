@@ -56,7 +56,12 @@ def digits(fanout: int) -> int:
     return len(f"{fanout - 1:X}")
 
 
-def key(name: str) -> int:
+def prefix_length(shard: nodes.UnixfsEntry) -> int:
+    """Return how many characters of a shard's link names are the slot. Raises InvalidBlock."""
+    return digits(width(shard))
+
+
+def hash_name(name: str) -> int:
     """Return the 64-bit hash of a name, which selects its slots."""
     return murmur3(name.encode("utf-8", "surrogateescape"))
 
@@ -65,7 +70,7 @@ def lookup(
     load: Load, entry: nodes.UnixfsEntry, name: str, used: int = 0
 ) -> tuple[Link | None, list[CID]]:
     """Return the entry with this name, or None, and the shards on the way to it."""
-    hashed = key(name)
+    hashed = hash_name(name)
     through: list[CID] = []
     while True:
         fanout = width(entry)
@@ -85,7 +90,7 @@ def entries(load: Load, entry: nodes.UnixfsEntry, depth: int = 0) -> Iterator[Li
     """Yield all entries below a shard in trie order."""
     if depth > HASH_BITS // 3:
         raise InvalidBlock("directory shards deeper than the hash of a name")
-    prefix = digits(width(entry))
+    prefix = prefix_length(entry)
     for link in entry.links:
         if len(link.name) > prefix:
             yield Link(link.cid, link.name[prefix:], link.tsize)
@@ -119,7 +124,7 @@ class Shard:
 
     def get(self, load: Load, name: str, used: int = 0) -> Link | None:
         """Return the entry with this name, or None."""
-        there = self.slots.get(_slot(key(name), used))
+        there = self.slots.get(_slot(hash_name(name), used))
         if isinstance(there, Shard):
             return there.get(load, name, used + 8)
         if there is not None and not there.name:
@@ -191,7 +196,7 @@ class Shard:
     def set(self, load: Load, entry: Link, used: int = 0) -> Link | None:
         """Add or replace an entry; return the replaced one. `used` hash bits led to this shard."""
         self.stored = None
-        slot = _slot(key(entry.name), used)
+        slot = _slot(hash_name(entry.name), used)
         there = self.slots.get(slot)
         if there is None or (isinstance(there, Link) and there.name == entry.name):
             self.slots[slot] = entry
@@ -201,7 +206,7 @@ class Shard:
 
     def remove(self, load: Load, name: str, used: int = 0) -> Link | None:
         """Remove an entry and return it, or None if it does not exist."""
-        slot = _slot(key(name), used)
+        slot = _slot(hash_name(name), used)
         there = self.slots.get(slot)
         if there is None or (isinstance(there, Link) and there.name not in {"", name}):
             return None

@@ -108,7 +108,7 @@ def changed_entries(store: Blockstore, old: CID, new: CID, depth: int = 0) -> It
 def _shards(
     store: Blockstore, old: nodes.UnixfsEntry, new: nodes.UnixfsEntry, depth: int
 ) -> Iterator[str]:
-    prefix = hamt.digits(hamt.width(old))
+    prefix = hamt.prefix_length(old)
     old_links = {link.name: link for link in old.links}
     new_links = {link.name: link for link in new.links}
     for name in old_links.keys() | new_links.keys():

@@ -25,7 +25,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.addresses import is_inside, parse_address, parse_networks
-from dpip.ipfs.gateway.subdomains import Subdomain
+from dpip.ipfs.gateway import Subdomain
 from dpip.simple.server.requests import PUBLIC_URL, base_path, header
 from dpip.simple.server.upload import token_from_header
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from dpip.client.ipc.owner import Owner
     from dpip.features.guard.service import Guarding
-    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs import Blockstore
     from dpip.node.access.private_packages import PackageAccess
     from dpip.simple.page import PageSource
     from dpip.simple.repository import FileSource

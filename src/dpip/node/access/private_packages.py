@@ -19,10 +19,10 @@ from starlette.responses import Response
 
 from dpip.base.errors import DpipError
 from dpip.cache.files.restricted_files import PublicCopies
-from dpip.ipfs.cid import CID, RAW, inline
-from dpip.ipfs.disk.leaves import RestrictedBlockstore
+from dpip.ipfs import CID, RAW, inline
+from dpip.ipfs.disk import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidCid
-from dpip.ipfs.gateway.request import requested_path
+from dpip.ipfs.gateway import requested_path
 from dpip.node.access.access_control import CROSS_SITE, Readers
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound

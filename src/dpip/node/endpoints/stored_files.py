@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs.disk import Archives
     from dpip.simple.repository import FileSource
     from dpip.simple.server.file_responses import FileHandler, RequestedFile
 

@@ -12,7 +12,7 @@ from starlette.requests import Request
 
 from dpip.base.errors import DpipError
 from dpip.client.ipc.relay_protocol import PASS_THROUGH
-from dpip.ipfs.gateway.request import requested_path
+from dpip.ipfs.gateway import requested_path
 from dpip.node.access.error_answers import error_response
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server.requests import header, open_resources

@@ -14,10 +14,8 @@ from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.features.published import kubo
 from dpip.home import check_format
-from dpip.ipfs.disk import size_limit
-from dpip.ipfs.disk.archives import PIN
-from dpip.ipfs.disk.compaction import compact
-from dpip.ipfs.disk.garbage import GRACE, collect
+from dpip.ipfs import disk
+from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.content_store import delete_partial_downloads, hot_size_of, limit_of, opened
@@ -27,10 +25,9 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
-    from dpip.ipfs.archive.store import StoredArchive
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archive, Archives
-    from dpip.ipfs.disk.garbage import CollectionResult
+    from dpip.ipfs import CID
+    from dpip.ipfs.archive import StoredArchive
+    from dpip.ipfs.disk import Archive, Archives, CollectionResult
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.content_store import Limit
 
@@ -100,17 +97,17 @@ def _collect(args: argparse.Namespace) -> int:
                 archives.files.delete(file.sha256)
         answer = asdict(done) | {"dry_run": args.dry_run, "freed": 0}
         if not args.dry_run:
-            answer["freed"] = size_limit.trim(archives, hot_size_of(config)).freed
+            answer["freed"] = disk.trim(archives, hot_size_of(config)).freed
             answer["freed"] += delete_partial_downloads(config.home, archives.store.clock())
-        keep = min(grace, size_limit.KEEP)
+        keep = min(grace, disk.KEEP)
         spared = limit.spared() if limit.size else set()
-        over = size_limit.plan(archives, limit.size, spared=spared, keep=keep).archives
+        over = disk.plan_removal(archives, limit.size, spared=spared, keep=keep).archives
         answer["over_limit"] = [archive.filename for archive in over]
         if not args.dry_run:
             answer["freed"] += _enforce(archives, limit, spared, grace, progress)
             with Progress("compacting", unit="B") as copying:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
-        answer["size"] = size_limit.store_size(archives)
+        answer["size"] = disk.store_size(archives)
     if not args.dry_run:
         kubo.update_daemon(config, "garbage is collected in this home")
     print_result(
@@ -176,13 +173,13 @@ def _enforce(
     archives: Archives, limit: Limit, spared: set[str], grace: float, progress: Progress
 ) -> int:
     """Delete what exceeds the size limit, except files newer than `grace`; return bytes freed."""
-    return size_limit.enforce(
+    return disk.enforce_limit(
         archives,
         limit.size,
         spared=spared,
         forget=limit.forget,
-        keep=min(grace, size_limit.KEEP),
-        settled=min(grace, size_limit.SETTLED),
+        keep=min(grace, disk.KEEP),
+        settled=min(grace, disk.SETTLED),
         grace=grace,
         progress=progress.show,
     ).freed

@@ -16,9 +16,8 @@ from dpip.cli.streams import print_summary
 from dpip.client import installed_archives
 from dpip.client.installed_archives import matching_archives
 from dpip.features.published import kubo, reading
-from dpip.ipfs.cid import CID
-from dpip.ipfs.disk.archives import PIN
-from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs import CID
+from dpip.ipfs.disk import PIN, Pins
 from dpip.ipfs.errors import InvalidCid
 from dpip.store.content_store import opened
 
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
     import argparse
 
     from dpip.client.installed_archives import InstalledArchives
-    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
 
 DEFAULT_NAME = "mine"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
-from dpip.ipfs.disk.findings import FileFinding
+from dpip.ipfs.disk import FileFinding
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:

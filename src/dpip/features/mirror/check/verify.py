@@ -15,16 +15,14 @@ import msgspec
 
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.ipfs.disk.findings import FileFinding
-from dpip.ipfs.disk.fsck import LOST, check_archive, check_blocks
+from dpip.ipfs.disk import LOST, FileFinding, check_archive, check_blocks
 from dpip.ipfs.errors import Unavailable
 from dpip.simple.provenance import VerificationResult  # noqa: TC001 - msgspec needs it
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from dpip.ipfs.disk.archives import Archives
-    from dpip.ipfs.disk.fsck import Expected
+    from dpip.ipfs.disk import Archives, Expected
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.databases import Databases

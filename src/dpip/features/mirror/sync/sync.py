@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from dpip.features.mirror.sync.due import FollowedProject
     from dpip.features.mirror.sync.plan import FindChangelog
     from dpip.features.mirror.sync.queue import SyncQueue
-    from dpip.ipfs.archive.store import ArchiveStore
+    from dpip.ipfs.archive import ArchiveStore
     from dpip.simple.client.index_client import Fetched
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord

@@ -17,14 +17,14 @@ from dpip.features.peers.news.records import BadClaim
 from dpip.features.peers.news.rids import IpnsName
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import IpfsError, NotFound
-from dpip.ipfs.ipns.keys import parse_name
+from dpip.ipfs.ipns import parse_name
 from koinode import Bundle, KnowledgeObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.ipns.record_stores import RecordStore
+    from dpip.ipfs import CID
+    from dpip.ipfs.ipns import RecordStore
     from koinode import BundleCache
 
 log = logging.getLogger(__name__)

@@ -23,7 +23,7 @@ from dpip.base.http.urls import without_credentials
 from dpip.features.peers.news import records
 from dpip.features.peers.news.records import is_newer, news_of, removal_news
 from dpip.features.peers.news.rids import PypiProject
-from dpip.ipfs.unixfs.importer import FileHasher
+from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.json_codec import decode_project
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.senders import PEER_SENDER

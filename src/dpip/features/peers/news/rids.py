@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.ipns.keys import parse_name
+from dpip.ipfs.ipns import parse_name
 from dpip.simple.model import is_valid_filename, is_valid_name
 from dpip.simple.names import normalize
 from koinode import ORN, RID, RIDType

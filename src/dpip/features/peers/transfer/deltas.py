@@ -18,17 +18,15 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import zstandard
 
-from dpip.ipfs.blockstore import Block
-from dpip.ipfs.cid import CID, DAG_PB, inline, verify
-from dpip.ipfs.codecs import dagpb
+from dpip.ipfs import CID, DAG_PB, Block, inline, verify
 from dpip.ipfs.errors import IpfsError, NotFound, Unavailable
-from dpip.ipfs.recipes.exporter import rebuild
-from dpip.ipfs.unixfs.dag import children, get
+from dpip.ipfs.recipes import rebuild
+from dpip.ipfs.unixfs import children, get, named_links
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs import Blockstore
 
 log = logging.getLogger(__name__)
 MIN_SIZE = 2**16
@@ -168,7 +166,7 @@ class Delta:
         """Return the nodes below `nodes`, and add the missing leaves with their sizes."""
         below = []
         for cid in nodes:
-            for link in dagpb.decode(get(self._blocks, cid)).links:
+            for link in named_links(get(self._blocks, cid)):
                 if link.cid.multihash in seen or len(seen) > MAX_BLOCKS:
                     continue
                 seen.add(link.cid.multihash)

@@ -28,7 +28,7 @@ from dpip.features.peers.transfer.verification import (
     page_verifier,
 )
 from dpip.home import disk_errors
-from dpip.ipfs.archive.store import is_sha256
+from dpip.ipfs.archive import is_sha256
 from dpip.store.catalog.senders import cluster_sender
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.deltas import Recipes
     from dpip.features.peers.transfer.verification import DocumentVerifier
-    from dpip.ipfs.unixfs.files import Extent
+    from dpip.ipfs.unixfs import Extent
     from dpip.simple.client.index_client import PageVersion
     from dpip.store.catalog.file_records import FileRecord
 

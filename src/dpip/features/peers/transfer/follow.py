@@ -33,7 +33,7 @@ from dpip.features.peers.transfer import deltas
 from dpip.features.peers.transfer.rules import ancestors, choose_source, ranked_before
 from dpip.features.peers.transfer.verification import LeafVerifier
 from dpip.home import disk_errors
-from dpip.ipfs.cid import CID
+from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.server import SharedContent
-    from dpip.ipfs.unixfs.files import Extent
+    from dpip.ipfs.unixfs import Extent
 
 log = logging.getLogger(__name__)
 MAX_SKIPPED = 6

@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from dpip.features.peers.client import ContentKey
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.transfer.deltas import Recipes
-    from dpip.ipfs.archive.store import StoredArchive
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID
+    from dpip.ipfs.archive import StoredArchive
 
     KnowsKey = Callable[[str], bool]
     """Returns whether the caller has proven that it knows the whole key of a file."""

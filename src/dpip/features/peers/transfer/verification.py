@@ -14,13 +14,13 @@ import re
 from itertools import accumulate
 from typing import TYPE_CHECKING, Protocol
 
-from dpip.ipfs.cid import verify
+from dpip.ipfs import verify
 from dpip.ipfs.errors import ContentMismatch
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from dpip.ipfs.unixfs.files import Extent
+    from dpip.ipfs.unixfs import Extent
     from dpip.simple.client.index_client import PageVersion
 
 SIGNATURE_SIZE = 32

@@ -19,8 +19,8 @@ from dpip.features.published import kubo
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.snapshot import SnapshotFile, blocks_of, make_snapshot, write_car
 from dpip.features.published.snapshot_import import store_archive, store_index, verified
-from dpip.ipfs.cid import CID
-from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.ipfs import CID
+from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 from dpip.store.content_store import opened, with_file_errors
 from dpip.store.databases import Databases

@@ -11,16 +11,14 @@ from dpip.base.errors import UsageError
 from dpip.cli.output import Progress
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands.ipfs.output import action, boolean, home_settings, print_value
-from dpip.ipfs.unixfs.profiles import profile
-from dpip.ipfs.unixfs.tree import Importer, size_to_add
+from dpip.ipfs.unixfs import Importer, profile, size_to_add
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.features.published.commands.ipfs.output import Actions
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.unixfs.profiles import Profile
-    from dpip.ipfs.unixfs.tree import AddedEntry
+    from dpip.ipfs import Blockstore
+    from dpip.ipfs.unixfs import AddedEntry, Profile
 
 
 def declare(actions: Actions) -> None:

@@ -16,8 +16,7 @@ from dpip.features.published.commands.ipfs.output import (
     print_value,
     resolve_path,
 )
-from dpip.ipfs import car
-from dpip.ipfs.unixfs import traverse
+from dpip.ipfs import car, unixfs
 
 if TYPE_CHECKING:
     import argparse
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 
     from dpip.features.published.commands.ipfs.output import Actions
     from dpip.features.published.ipfs_content import Content
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID
 
 
 def declare(actions: Actions) -> None:
@@ -93,7 +92,7 @@ def export(args: argparse.Namespace) -> int:
         output.check(args.output)
     with reading.opened(home_settings(), args.path) as store:
         root = resolve_path(store, args.path)
-        pieces = car.write([root], traverse.walk(store, root))
+        pieces = car.write([root], unixfs.walk(store, root))
         if args.output is None:
             sys.stdout.buffer.writelines(pieces)
         else:

@@ -13,17 +13,14 @@ from typing import TYPE_CHECKING
 from dpip.cli.text import printable
 from dpip.features.published.commands.ipfs.output import home_settings, print_value, resolve_path
 from dpip.features.published.reading import split_gateways
-from dpip.ipfs.cid import DAG_PB, RAW
-from dpip.ipfs.recipes import members
-from dpip.ipfs.unixfs import dag
+from dpip.ipfs import DAG_PB, RAW, recipes, unixfs
 from dpip.simple.model import SDIST_SUFFIXES
 from dpip.store.content_store import NotInStore, opened
 
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID, Blockstore
 
     Place = tuple[CID, str]
     """An archive, and a path in it."""
@@ -44,10 +41,10 @@ def find(store: Blockstore, path: str) -> Place | None:
     for at in range(len(parts)):
         if cid.codec not in {RAW, DAG_PB}:
             return None
-        if cid.codec == RAW or dag.load(store, cid).is_file:
+        if cid.codec == RAW or unixfs.load(store, cid).is_file:
             return cid, "/".join(parts[at:])
         if parts[at] and at < len(parts) - 1:
-            cid = dag.resolve(store, cid, [parts[at]]).cid
+            cid = unixfs.resolve(store, cid, [parts[at]]).cid
     return None
 
 
@@ -63,7 +60,7 @@ def _stored(filename: str) -> CID:
 
 def ls(args: argparse.Namespace, store: Blockstore, place: Place) -> None:
     """Print a directory of an archive in the columns of `ls`. Its entries have no CID."""
-    for entry in members.list_directory(store, *place):
+    for entry in recipes.list_directory(store, *place):
         name = entry.name + "/" * entry.is_directory
         value = {"Name": name, "Hash": "", "Size": entry.size}
         print_value(args, value, f"- {entry.size} {printable(name)}")
@@ -72,6 +69,6 @@ def ls(args: argparse.Namespace, store: Blockstore, place: Place) -> None:
 def cat(store: Blockstore, place: Place, start: int, stop: int | None) -> None:
     """Write a range of a file in an archive to standard output."""
     at = 0
-    for piece in members.read_file(store, *place):
+    for piece in recipes.read_file(store, *place):
         sys.stdout.buffer.write(piece[max(0, start - at) : stop and max(0, stop - at)])
         at += len(piece)

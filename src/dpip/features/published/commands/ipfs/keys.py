@@ -16,13 +16,13 @@ from dpip.features.published.commands.ipfs.output import (
     home_settings,
     print_value,
 )
-from dpip.ipfs.ipns.keys import PrivateKey
+from dpip.ipfs.ipns import PrivateKey
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.features.published.commands.ipfs.output import Actions
-    from dpip.ipfs.ipns.keystore import Keystore
+    from dpip.ipfs.ipns import Keystore
 
 PASSWORD = "DPIP_KEY_PASSWORD"
 FORMATS = ("libp2p-protobuf-cleartext", "pem-pkcs8-cleartext", "pem-pkcs8")

@@ -14,8 +14,8 @@ from dpip.features.published import ipfs_content, kubo, reading
 from dpip.features.published.commands.ipfs.output import action, group, home_settings, print_value
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.gateway.request import ContentPath
-from dpip.ipfs.ipns.keys import parse_name
+from dpip.ipfs.gateway import ContentPath
+from dpip.ipfs.ipns import parse_name
 
 if TYPE_CHECKING:
     import argparse

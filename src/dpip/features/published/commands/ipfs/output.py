@@ -16,8 +16,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Callable
 
-    from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID, Blockstore
 
     Actions = argparse._SubParsersAction[argparse.ArgumentParser]  # noqa: SLF001 - has no other name
 

@@ -19,19 +19,16 @@ from dpip.features.published.commands.ipfs.output import (
     print_value,
     resolve_path,
 )
-from dpip.ipfs.blockstore import Block
-from dpip.ipfs.cid import CID, CODEC_NAMES
-from dpip.ipfs.cid import verify as check
+from dpip.ipfs import CID, CODEC_NAMES, Block, unixfs
+from dpip.ipfs import verify as check
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.unixfs import dag, files, traverse, tree
-from dpip.ipfs.unixfs.nodes import Kind
-from dpip.ipfs.unixfs.tree import Importer
+from dpip.ipfs.unixfs import Importer, Kind
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.features.published.commands.ipfs.output import Actions
-    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs import Blockstore
 
 
 def declare(actions: Actions) -> None:
@@ -76,7 +73,7 @@ def cat(args: argparse.Namespace) -> int:
         if place := inside.find(store, args.path):
             inside.cat(store, place, args.offset, stop)
             return 0
-        for piece in files.read(store, resolve_path(store, args.path), args.offset, stop):
+        for piece in unixfs.read(store, resolve_path(store, args.path), args.offset, stop):
             sys.stdout.buffer.write(piece)
     return 0
 
@@ -88,9 +85,9 @@ def get(args: argparse.Namespace) -> int:
         cid = resolve_path(store, args.path)
         if output.is_stream(target):
             with output.OutputFile(target) as file:
-                file.writelines(files.read(store, cid))
+                file.writelines(unixfs.read(store, cid))
         else:
-            tree.write(store, cid, target)
+            unixfs.write(store, cid, target)
     output.report(target, format_value(args, {"path": str(target)}, str(target)))
     return 0
 
@@ -101,9 +98,9 @@ def ls(args: argparse.Namespace) -> int:
         if place := inside.find(store, args.path):
             inside.ls(args, store, place)
             return 0
-        entry = dag.load(store, resolve_path(store, args.path))
+        entry = unixfs.load(store, resolve_path(store, args.path))
         pieces = entry.links if entry.kind is Kind.FILE else ()
-        for link in pieces or dag.entries(store, entry):
+        for link in pieces or unixfs.entries(store, entry):
             value = {"Name": link.name, "Hash": str(link.cid), "Size": link.tsize}
             print_value(args, value, f"{link.cid} {link.tsize} {link.name}")
     return 0
@@ -114,7 +111,7 @@ def stat(args: argparse.Namespace) -> int:
     with reading.opened(home_settings(), args.path) as store:
         cid = resolve_path(store, args.path)
         blocks = sizes = 0
-        for block in traverse.walk(store, cid):
+        for block in unixfs.walk(store, cid):
             blocks, sizes = blocks + 1, sizes + len(block.data)
         value = {
             "Hash": str(cid),
@@ -123,7 +120,7 @@ def stat(args: argparse.Namespace) -> int:
             "Type": cid.codec_name,
         }
         if cid.codec_name in {"raw", "dag-pb"}:
-            entry = dag.load(store, cid)
+            entry = unixfs.load(store, cid)
             value |= {"Type": entry.kind.name.lower(), "Size": entry.size}
     lines = "\n".join(f"{name}: {found}" for name, found in value.items())
     print_value(args, value, lines)
@@ -136,7 +133,7 @@ def verify(args: argparse.Namespace) -> int:
         cid = _subject(store, args.path)
         count = 0
         try:
-            for block in traverse.walk(store, cid):
+            for block in unixfs.walk(store, cid):
                 check(block.cid, block.data)
                 count += 1
         except IpfsError as error:
@@ -162,7 +159,7 @@ def _subject(store: Blockstore, path: str) -> CID:
 def block_get(args: argparse.Namespace) -> int:
     """Write the content of a block to standard output."""
     with reading.opened(home_settings(), args.cid) as store:
-        sys.stdout.buffer.write(dag.get(store, CID.parse(args.cid)))
+        sys.stdout.buffer.write(unixfs.get(store, CID.parse(args.cid)))
     return 0
 
 
