@@ -1,9 +1,21 @@
 """Archives in the block store: complete files while they are in use, recipes otherwise.
 
-Complete files are in an `ArchiveStore`. A new archive gets a UnixFS file, whose leaves are ranges
-of the complete file and so cost only an index row each. Then it is split into chunks and pinned.
-`size_limit` deletes a complete file after verifying its recipe; `open` rebuilds it. An archive that
-cannot be split stays complete.
+An archive, such as a wheel, can be here in three forms:
+
+- The *complete file*, in an `ArchiveStore`. This is what is sent to an installer.
+- The *published file*: the same bytes as a UnixFS file, so that IPFS clients can ask for them by
+  CID. Its leaves are ranges of the complete file, and so cost only an index row each.
+- The *recipe*: the uncompressed members in chunks, and how to compress them again. The next release
+  of the project shares most of these chunks.
+
+It gets them in this order:
+
+1. A download puts the complete file into `files`. The block store does not know it yet (`new`).
+2. `add` makes the published file and the recipe, and pins them. An archive that cannot be split
+   gets no recipe, and stays complete.
+3. When space is short, `size_limit.trim` verifies the recipe and deletes the complete file.
+4. `open` rebuilds the complete file when somebody wants it.
+5. `remove` forgets the archive, and the next garbage collection deletes its blocks.
 """
 
 from __future__ import annotations
@@ -46,7 +58,7 @@ if TYPE_CHECKING:
 PIN = "archive"
 """Name of the pin that an archive gets when it is added."""
 NOTE = 20
-"""Minimum seconds between updates of an archive's last use."""
+"""Minimum seconds between updates of an archive's last use, each of which syncs the disk."""
 FIELDS = "id, sha256, filename, size, root, profile, recipe, used"
 
 
@@ -75,7 +87,8 @@ class Archives:
 
     def __init__(self, store: DiskBlockstore, files: ArchiveStore | None = None) -> None:
         self.store = store
-        self._making = tuple(threading.Lock() for _ in range(64))
+        self._rebuild_locks = tuple(threading.Lock() for _ in range(64))
+        """The hash of an archive chooses one, so that their number does not grow with the store."""
         with store_errors(store.folder):
             self.files = LocalArchives(store.folder) if files is None else files
 
@@ -97,6 +110,7 @@ class Archives:
 
     def listing(self) -> Iterator[Archive]:
         """Yield all archives, oldest first."""
+        # In pages, so that no query is open while the caller changes the table.
         last = 0
         while rows := self.store.index.read(
             f"SELECT {FIELDS} FROM archives WHERE id > ? ORDER BY id LIMIT 500", last
@@ -117,6 +131,7 @@ class Archives:
         if self.files.find(sha256, filename) is not None:
             return True
         archive = self.find(sha256)
+        # A record alone is not enough: without a recipe, the complete file was the only copy.
         return archive is not None and archive.recipe is not None
 
     def add(self, sha256: str, *, search: Search | None = None, split: bool = True) -> Archive:
@@ -135,7 +150,10 @@ class Archives:
             try:
                 archive = self._import(file, search, split=split)
             except FileNotFoundError as error:
+                # It was deleted after `find`, or a remote store finds out only now that it is gone.
                 raise NotFound(f"{file.filename} is gone: {error.strerror}") from None
+        # Also for a known archive: an earlier call may have been killed just before this line.
+        # Until here, only their age protects the new blocks from garbage collection.
         Pins(self.store).add(archive.root, PIN)
         return archive
 
@@ -148,20 +166,12 @@ class Archives:
         archive = self.find(sha256)
         if archive is None:
             raise NotFound(f"no archive {sha256}")
-        with self._making[int(sha256[:2], 16) % len(self._making)]:
+        # Rebuilding takes as long as compressing. If ten installers ask for the same wheel, one
+        # rebuilds it, and the others find the file when they get the lock.
+        with self._rebuild_locks[int(sha256[:2], 16) % len(self._rebuild_locks)]:
             whole = self.whole(archive)
             if whole is None:
-                if archive.recipe is None:
-                    raise NotFound(f"the only copy of {archive.filename} is gone")
-                with self._scratch_file() as part:
-                    with part.open("wb") as file:
-                        about = exporter.rebuild(self.store.get, archive.recipe, file.write)
-                    if about.sha256 != sha256:
-                        raise ContentMismatch(
-                            f"the recipe of {archive.filename} is of another file"
-                        )
-                    with store_errors(part):
-                        whole = self.files.put(part, sha256, archive.filename)
+                whole = self._rebuild(archive)
         now = int(self.store.clock())
         if now - archive.used >= NOTE:
             with self.store.index.write() as db:
@@ -187,16 +197,16 @@ class Archives:
                 ((now, bytes.fromhex(sha256), now - NOTE) for sha256 in sha256s),
             )
 
-    def remove(self, sha256: str, *, agreed: Callable[[Archive], bool] = lambda _: True) -> bool:
-        """Remove an archive and its complete file if `agreed` is true; return whether it was.
+    def remove(self, sha256: str, *, only_if: Callable[[Archive], bool] = lambda _: True) -> bool:
+        """Remove an archive and its complete file if `only_if` is true; return whether it was.
 
-        `agreed` is called inside the write transaction. Blocks are left to garbage collection. The
-        file is deleted after the commit, so a crash in between leaves a new archive, not a lost
-        one.
+        `only_if` is called inside the write transaction, so nobody can pin the archive between its
+        answer and the removal. Blocks are left to garbage collection. The file is deleted after the
+        commit, so a crash in between leaves a new archive, not a lost one.
         """
         with self.store.index.write() as db:
             archive = self.find(sha256)
-            if archive is None or not agreed(archive):
+            if archive is None or not only_if(archive):
                 return False
             db.execute("DELETE FROM leaves WHERE archive = ?", (archive.id,))
             db.execute("DELETE FROM archives WHERE id = ?", (archive.id,))
@@ -211,28 +221,50 @@ class Archives:
         if whole is None:
             return False
         again = self._import(whole, None)
+        # The missing blocks are back only if the import has made the same ones as the first time.
         return again.root == archive.root and again.recipe == archive.recipe
 
     def new(self) -> Iterator[StoredArchive]:
         """Yield whole files that were never added."""
         return (file for file in self.files if self.find(file.sha256) is None)
 
+    def _rebuild(self, archive: Archive) -> StoredArchive:
+        """Make the complete file from the recipe, and put it into `files`."""
+        if archive.recipe is None:
+            raise NotFound(f"the only copy of {archive.filename} is gone")
+        with self._scratch_file() as part:
+            with part.open("wb") as file:
+                about = exporter.rebuild(self.store.get, archive.recipe, file.write)
+            # `rebuild` has compared the bytes with the hash that the recipe states. Only the index
+            # says that this recipe belongs to this archive, so that is checked, too.
+            if about.sha256 != archive.sha256:
+                raise ContentMismatch(f"the recipe of {archive.filename} is of another file")
+            with store_errors(part):
+                return self.files.put(part, archive.sha256, archive.filename)
+
     def _import(
         self, whole: StoredArchive, search: Search | None, *, split: bool = True
     ) -> Archive:
+        """Store the blocks of a complete file, then record it as an archive."""
         proved = Proved(self.store.index)
         recipe = None
         with whole.as_file() as path, open_shared(path) as source, Batch(self.store) as batch:
+            # The published file and the recipe each take a pass over the file. They run side by
+            # side.
             publishing = threads().submit(published.publish, _FileBytes(source))
             try:
                 if split:
                     recipe = take_apart(view(path), batch.add, search=search, proved=proved).cid
             except InvalidArchive:
+                # For example a zip64 file. It can still be served, but only as a complete file.
                 pass
             finally:
+                # Also after an error: the other thread reads `source`, which is about to be closed.
                 file = publishing.result()
+            # Only the inner nodes. The leaves stay in the complete file, see `record_leaves`.
             for node in file.file.nodes:
                 batch.add(node)
+        # The batch is on disk by now, so the record never refers to blocks that a crash has lost.
         with self.store.index.write() as db:
             proved.write(db)
             line = _line(whole, file, recipe)
@@ -273,7 +305,11 @@ def _line(whole: StoredArchive, file: Published, recipe: CID | None) -> Added:
 
 
 def record(db: sqlite3.Connection, line: Added, now: int) -> int:
-    """Write an archive into the index and return its number."""
+    """Write an archive into the index and return its number.
+
+    It may be there already: `restore_blocks` imports it again, and two processes may add it at the
+    same time. Then it gets the new recipe, which has to be verified before the file is deleted.
+    """
     (number,) = db.execute(
         "INSERT INTO archives (sha256, filename, size, root, profile, recipe, used)"
         " VALUES (?, ?, ?, ?, ?, ?, ?)"
@@ -321,6 +357,6 @@ class _FileBytes:
 def view(path: Path) -> memoryview:
     """Return a file's bytes, mapped."""
     if path.stat().st_size == 0:
-        return memoryview(b"")
+        return memoryview(b"")  # an empty file cannot be mapped
     with open_shared(path) as file:
         return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))

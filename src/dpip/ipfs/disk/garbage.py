@@ -128,7 +128,7 @@ def remove_unpinned(
         forget(found.sha256)
         return True
 
-    return archives.remove(archive.sha256, agreed=is_removable)
+    return archives.remove(archive.sha256, only_if=is_removable)
 
 
 def _step(

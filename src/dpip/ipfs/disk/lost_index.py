@@ -35,7 +35,7 @@ def reindex(folder: Path, clock: Callable[[], float]) -> DiskBlockstore:
     """
     for suffix in ("-wal", "-shm", ""):
         (folder / f"{REBUILT_INDEX}{suffix}").unlink(missing_ok=True)
-    with closing(DiskBlockstore(folder, clock=clock, remaking=True)) as store:
+    with closing(DiskBlockstore(folder, clock=clock, reindexing=True)) as store:
         for pack in store.packs.on_disk():
             with store.index.write() as db:
                 _read_pack(store, db, pack)

@@ -5,8 +5,18 @@
     journal.jsonl     archives and pins, from which a lost index is rebuilt
     whole/ab/<sha256> complete archives, which contain their published leaves
 
+Most blocks are small. So they are compressed in groups, called *frames*, which are appended to
+large files, called *packs*. The index maps a block's hash to its frame, and a frame to its place in
+a pack. Deleting a block only changes the index. `compaction` later copies the blocks that are left
+to another pack, and deletes the old one.
+
 A write appends frames to a pack, syncs it, and then commits to the index. So the index never refers
 to missing data. This commit itself is not synced; `recovery` explains why nothing is lost.
+
+A node and several commands may have the store open at once. The write transaction of the index is
+the only lock between them, and packs are written only inside it. So some methods open one although
+they write nothing: they wait until no other process is halfway through a write. Readers take no
+lock, and look again if a block has moved.
 """
 
 from __future__ import annotations
@@ -35,6 +45,7 @@ BATCH = 8 * 2**20
 CACHE = 32 * 2**20
 """Size of the cache for decompressed frames, in bytes."""
 TRIES = 5
+"""How often a block is looked up if its pack is gone each time."""
 INDEX = "index.sqlite"
 REBUILT_INDEX = "index.remade.sqlite"
 
@@ -42,9 +53,9 @@ REBUILT_INDEX = "index.remade.sqlite"
 class DiskBlockstore:
     """Blocks in packs below `folder`. See `Blockstore` for the methods.
 
-    `clock` returns seconds since the epoch and sets the time of writing. `remaking` opens the store
-    with a new index, which `reindex` fills. Raises Damaged if the index is missing or not readable,
-    and Unwritable, Unavailable or NewerFormat.
+    `clock` returns seconds since the epoch and sets the time of writing. `reindexing` opens the
+    store with a new index, which `reindex` fills. Raises Damaged if the index is missing or not
+    readable, and Unwritable, Unavailable or NewerFormat.
     """
 
     def __init__(
@@ -53,14 +64,15 @@ class DiskBlockstore:
         *,
         clock: Callable[[], float] = time.time,
         pack_size: int = PACK,
-        remaking: bool = False,
+        reindexing: bool = False,
     ) -> None:
         with store_errors(folder):
             folder.mkdir(parents=True, exist_ok=True)
         self.folder = folder
         self.packs = Packs(folder / "packs", pack_size)
-        place = folder / (REBUILT_INDEX if remaking else INDEX)
-        if not remaking and not _has_bytes(place) and any(self.packs.on_disk()):
+        place = folder / (REBUILT_INDEX if reindexing else INDEX)
+        if not reindexing and not _has_bytes(place) and any(self.packs.on_disk()):
+            # A new, empty index would know none of the packs, so all would be deleted as strays.
             raise Damaged(f"{place} is missing, but there are packs")
         self.index = BlockIndex(place)
         self._deleted_indexes: list[BlockIndex] = []
@@ -68,18 +80,29 @@ class DiskBlockstore:
         self.journal = Journal(folder / "journal.jsonl")
         self.clock = clock
         self._cache: LRUCache[int, bytes] = LRUCache(CACHE, getsizeof=len)
+        """Decompressed frames by number. An index never reuses a number, so none becomes stale."""
         self._lock = threading.Lock()
-        if not remaking:
-            if self.stray_packs():
-                self._check_index(place)
-                self.drop_strays()
-            if recovery.has_unrecorded_frames(self.index, self.packs):
-                recovery.recover_frames(self.index, self.packs, int(self.clock()))
+        if not reindexing:
+            self._recover(place)
+
+    def _recover(self, place: Path) -> None:
+        """Clean up after a process that was killed, or after a power failure.
+
+        Both conditions are tested without the lock, so opening a sound store waits for no writer.
+        What they see may be a write in progress; the repairs look again once they have the lock.
+        """
+        if self.stray_packs():
+            # Packs are strays only if the index that does not know them is intact.
+            self._check_index(place)
+            self.drop_strays()
+        if recovery.has_unrecorded_frames(self.index, self.packs):
+            recovery.recover_frames(self.index, self.packs, int(self.clock()))
 
     def reopen_if_deleted(self) -> None:
         """Continue with what the folder has now, if somebody has deleted the open index.
 
-        Other processes would not see what is written to that one, and would reuse its packs.
+        That happens when a user empties the store by hand while a node runs. Other processes would
+        not see what is written to the deleted index, and would reuse its packs.
         """
         if self.index.is_deleted():
             reopened = DiskBlockstore(self.folder, clock=self.clock)
@@ -98,6 +121,8 @@ class DiskBlockstore:
         """
         # Another process may be writing the first pack just now, and has not committed it yet.
         with self.index.write():
+            # SQLite keeps this row once there has been a pack, even after all were deleted. That
+            # tells a store that was emptied by garbage collection from one that has lost its index.
             (count,) = self.index.read(
                 "SELECT COUNT(*) FROM sqlite_sequence WHERE name = 'packs'"
             ).fetchone()
@@ -135,6 +160,7 @@ class DiskBlockstore:
 
         Raises ContentMismatch if the data on disk is damaged.
         """
+        # The lookup and the read are two steps, and no lock keeps other processes out in between.
         for _ in range(TRIES):
             row = self._find(cid)
             try:
@@ -168,6 +194,7 @@ class DiskBlockstore:
 
     def multihashes(self) -> Iterator[bytes]:
         """Iterate over the multihashes of all blocks."""
+        # In pages, so that no query is open while the caller adds or deletes blocks.
         last, step = b"", 1000
         while rows := self.index.read(
             "SELECT hash FROM blocks WHERE hash > ? ORDER BY hash LIMIT ?", last, step
@@ -179,19 +206,26 @@ class DiskBlockstore:
         """Write the blocks that are new, in one transaction."""
         with self.index.write(sync=False) as db:
             now = int(self.clock())
+            # A block that is stored already may be garbage that is about to be collected. Touching
+            # it makes it count as new, so that it stays until this writer has pinned its root.
             new = [block for block in blocks if not touch_block(db, block, now)]
-            grouped = list(group_blocks({block.cid.multihash: block for block in new}.values()))
+            # An archive with two equal files brings the same block twice.
+            distinct = {block.cid.multihash: block for block in new}
+            grouped = list(group_blocks(distinct.values()))
             encoded = [frames.encode(group) for group in grouped]
             places = self.packs.append(db, encoded)
             for frame, place in zip(encoded, places, strict=True):
                 add_frame(db, place, frames.decode(frame), now)
-        if places and places[0][1] == 0:
-            # Recovery only works if the index has the new pack after a power failure.
+        has_started_pack = bool(places) and places[0][1] == 0
+        if has_started_pack:
+            # Recovery looks for lost frames only in the last pack that the index knows. If a power
+            # failure undid this commit, the new pack would be deleted as a stray.
             self.index.sync()
 
     def sizes(self, cids: Sequence[CID]) -> list[int]:
         """Return the lengths of many blocks in bytes. Raises NotFound if one is missing."""
         found: dict[bytes, int] = {}
+        # SQLite limits the number of parameters in a statement.
         for at in range(0, len(cids), 500):
             some = [cid.multihash for cid in cids[at : at + 500]]
             marks = ",".join("?" * len(some))
@@ -216,6 +250,7 @@ class DiskBlockstore:
             "SELECT pack, at, length, data_at, plain, zstd FROM frames WHERE id = ?", frame
         ).fetchone()
         if row is None:
+            # Compaction has replaced it since the lookup. For `get` that is like a deleted pack.
             raise FileNotFoundError(f"frame {frame}")
         return row
 
@@ -226,9 +261,12 @@ class DiskBlockstore:
             return cached[start : start + size]
         pack, at, length, data_at, plain, zstd = self._frame(frame)
         if not zstd:
+            # The frame did not compress, so the block can be read without the rest of it.
             return self.packs.read(pack, at + data_at + start, size)
         payload = self.packs.read(pack, at + data_at, length - data_at)
         data = frames.decompress(payload, plain)
+        # The next block that is read is often in the same frame. The cache raises an error for a
+        # value that is larger than itself.
         if len(data) <= CACHE:
             with self._lock:
                 self._cache[frame] = data
@@ -252,6 +290,7 @@ class Batch:
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
+        # After an error nobody will pin these blocks, so they are not worth writing.
         if kind is None:
             self.flush()
 
@@ -261,6 +300,7 @@ class Batch:
             self._blocks.append(block)
             self._size += len(block.data)
             full = self._size >= BATCH
+        # Outside the lock, so that other threads can go on adding while this one writes.
         if full:
             self.flush()
 
@@ -275,7 +315,8 @@ class Batch:
 def group_blocks(blocks: Iterable[Block]) -> Iterator[list[Block]]:
     """Yield the blocks of each frame.
 
-    Nodes and file contents are separate, so traversals read less.
+    Nodes and file contents get separate frames. A traversal such as garbage collection reads only
+    the nodes, and would otherwise decompress all contents with them.
     """
     by_kind: dict[bool, list[Block]] = {True: [], False: []}
     sizes = {True: 0, False: 0}
