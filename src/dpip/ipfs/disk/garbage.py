@@ -1,12 +1,19 @@
 """Garbage collection (mark and sweep): removes blocks and archives that no pin reaches.
 
-Marking reads only nodes with links. The root of a pinned archive also reaches its recipe, and vice
-versa. Other processes can write during a collection. Two rules protect their data:
+1. Mark: start at the pins and follow all links. This reads only nodes, not file contents. The root
+   of a pinned archive also reaches its recipe, and vice versa.
+2. Remove the archives that are not marked, with their complete files.
+3. Sweep: take the blocks that are not marked out of the index. `compaction` frees their space.
+
+Other processes can write during a collection: a node goes on storing downloads while somebody runs
+`dpip store gc`. Two rules protect their data:
 
 - Blocks that were written, or written again, within the last `grace` seconds are kept, because an
   import pins its root at the end.
 - Each step of the sweep checks, inside its own transaction, whether pins were added, and if so
   marks the blocks that they reach first.
+
+A pin that is removed during a collection is not noticed. Its blocks stay until the next one.
 """
 
 from __future__ import annotations
@@ -31,6 +38,7 @@ if TYPE_CHECKING:
 
 
 GRACE = 3600.0
+"""Seconds for which a new block is kept without a pin: the time that an import may take."""
 STEP = 2000
 """Number of blocks that one write transaction checks."""
 
@@ -74,24 +82,31 @@ def collect(
     unknown. Nothing more is removed then.
     """
     store, result = archives.store, CollectionResult()
-    before = int(store.clock() - grace)
-    sooner = int(store.clock() - settled_grace)
+    cutoff = int(store.clock() - grace)
+    settled_cutoff = int(store.clock() - settled_grace)
 
     def is_young(multihash: bytes, touched: int) -> bool:
-        return touched > (sooner if multihash in settled else before)
+        if multihash in settled:
+            # The size limit has just removed the archive that had this block. If the block stayed
+            # for the whole of `grace`, a store that fills quickly would stay over its limit.
+            return touched > settled_cutoff
+        return touched > cutoff
 
     marks = ReachableBlocks(store, released=released)
     marks.update(progress)
-    for archive in _unreached(archives, marks, before, progress):
+    for archive in _unreached(archives, marks, cutoff, progress):
         result.archives += 1
-        result.size += 0 if archives.whole(archive) is None else archive.size
+        if archives.whole(archive) is not None:
+            result.size += archive.size
         if not dry_run:
             remove_unpinned(archives, archive, marks, forget)
+    # Many short transactions, because all other writers wait while one is open.
     last: bytes | None = b""
     (total,) = store.index.read("SELECT count(*) FROM blocks").fetchone()
     while last is not None:
         progress(total, min(total, result.kept + result.young + result.blocks), "blocks")
         with store.index.write() as db:
+            # Inside the transaction: no pin can be added between this and the deletions.
             marks.update()
             last = _step(db, marks, is_young, last, result=result, dry_run=dry_run)
     result.missing = len(marks.missing)
@@ -101,16 +116,18 @@ def collect(
 def _unreached(
     archives: Archives,
     marks: ReachableBlocks,
-    before: int,
+    cutoff: int,
     progress: Callable[[int, int, str], object],
 ) -> Iterator[Archive]:
-    """Yield the archives that no pin reaches. Those used since `before` count as pinned."""
+    """Yield the archives that no pin reaches. Those used since `cutoff` count as pinned."""
     listed = list(archives.listing())
     for done, archive in enumerate(listed):
         progress(len(listed), done, archive.filename)
         if archive.root.multihash in marks.seen:
             continue
-        if archive.used > before:
+        if archive.used > cutoff:
+            # It may be on its way to an installer, or `Archives.add` is about to pin it. Its blocks
+            # can be much older than that, so they have to be marked.
             marks.keep(archive.root)
         else:
             yield archive
@@ -123,8 +140,12 @@ def remove_unpinned(
 
     def is_removable(found: Archive) -> bool:
         marks.update()
-        if found.used != archive.used or found.root.multihash in marks.seen:
+        was_used_since = found.used != archive.used
+        was_pinned_since = found.root.multihash in marks.seen
+        if was_used_since or was_pinned_since:
             return False
+        # The caller's own records go first. After a crash they may then lack an archive that is
+        # still stored, but they never offer one that is gone.
         forget(found.sha256)
         return True
 
@@ -163,7 +184,7 @@ NODES = frozenset({DAG_PB, DAG_CBOR})
 
 
 class ReachableBlocks:
-    """The multihashes of all blocks that pins reach. Only grows.
+    """The multihashes of all blocks that pins reach. `update` and `keep` only add to them.
 
     Pins with a name in `ignored`, or with their (root, name) in `released`, are ignored.
     """
@@ -176,7 +197,7 @@ class ReachableBlocks:
     ) -> None:
         self._store, self._ignored = store, ignored
         self._released = {(root.raw, name) for root, name in released}
-        self._changes = -1
+        self._added_pins = -1
         self._pinned: set[bytes] = set()
         self.seen: set[bytes] = set()
         self.partial: set[bytes] = set()
@@ -186,20 +207,26 @@ class ReachableBlocks:
     def update(self, progress: Callable[[int, int, str], object] = lambda *_: None) -> None:
         """Mark the blocks that new pins reach."""
         index = self._store.index
-        now = count_added_pins(index)
-        if now == self._changes:
+        # Each step of a sweep calls this, and there can be millions of pins. The counter is read
+        # before them, so a pin that is added in between makes the next call look again.
+        added = count_added_pins(index)
+        if added == self._added_pins:
             return
         pins = index.read("SELECT cid, name FROM pins").fetchall()
         for done, (raw, name) in enumerate(pins):
             progress(len(pins), done, "pins")
             if name.startswith(PARTIAL):
+                # For example the root of a followed index, of which only some pages are stored.
                 self._keep_stored(CID(raw))
                 continue
-            if raw in self._pinned or name in self._ignored or (raw, name) in self._released:
+            is_marked = raw in self._pinned
+            # Only this pin is left out. The same root may have another one under another name.
+            is_left_out = name in self._ignored or (raw, name) in self._released
+            if is_marked or is_left_out:
                 continue
             self._pinned.add(raw)
             self.keep(CID(raw))
-        self._changes = now
+        self._added_pins = added
 
     def keep(self, root: CID) -> list[bytes]:
         """Mark `root` and everything below it; return the multihashes that are new."""
@@ -212,26 +239,35 @@ class ReachableBlocks:
             new.append(cid.multihash)
             stack += self._counterparts(cid)
             if cid.codec not in NODES:
-                continue
+                continue  # file content has no links, so it need not be read
             try:
                 stack += children(cid, self._store.get(cid))
             except NotFound:
+                # A node that is not stored must not prevent all collections, so it is only counted.
+                # A damaged one does stop this one: the blocks below it would look like garbage.
                 self.missing.add(cid)
         return new
 
     def _keep_stored(self, root: CID) -> None:
+        """Mark what a partial pin reaches: the stored blocks below `root`, but no recipes."""
         stack = [root]
         while stack:
             cid = stack.pop()
             if cid.multihash not in self.partial and self._store.has(cid):
                 self.partial.add(cid.multihash)
-                # These blocks are anybody's: an invalid one must not stop the collection.
+                if cid.codec not in NODES:
+                    continue
+                # Anybody may have made these blocks. An invalid one must not stop the collection.
                 with suppress(NotFound, InvalidBlock):
-                    stack += children(cid, self._store.get(cid)) if cid.codec in NODES else ()
+                    stack += children(cid, self._store.get(cid))
 
     def _counterparts(self, cid: CID) -> list[CID]:
-        """Return the recipe for an archive's published file, and vice versa."""
-        raw = cid.to_v1().raw
+        """Return the recipe for an archive's published file, and vice versa.
+
+        No block links the two. But once the complete file is deleted, the leaves of the published
+        file can be had only by rebuilding it from the recipe.
+        """
+        raw = cid.to_v1().raw  # the table has CIDv1, but a user may pin the same block as Qm…
         rows = self._store.index.read(
             "SELECT recipe FROM archives WHERE root = ?"
             " UNION SELECT root FROM archives WHERE recipe = ?",

@@ -1,8 +1,21 @@
-"""Size limits of the store: for complete files, and for everything.
+"""Size limits of the store: one for complete files, and one for everything.
 
-If the store is too large, archives are removed that have not been used for the longest time, except
-those with other pins than the automatic one. Shared blocks are counted once. Only reachable blocks
-are counted, so garbage that is too young to be deleted does not cause more archives to be removed.
+`trim` keeps the first, and loses nothing: it deletes only complete files that can be rebuilt from
+their recipes. `enforce_limit` keeps the second, and removes archives altogether. Both begin with
+what has not been used for the longest time.
+
+What removing an archive frees cannot be read from its size, because archives share blocks: of two
+releases of a project, removing one may free almost nothing. So `plan_removal` works the other way
+round, and decides what stays:
+
+1. It marks the blocks of what must stay: archives with other pins than the automatic one, those
+   that the caller spares, and those that are in use.
+2. It goes through the other archives, the most recently used first. Each costs its complete file
+   and those of its blocks that are not marked yet, so shared blocks are counted once.
+3. When the next one no longer fits, that one and all older ones are to be removed.
+
+Only reachable blocks are counted. Otherwise garbage that is too young to be deleted would cause
+more archives to be removed, and their blocks would be more such garbage.
 """
 
 from __future__ import annotations
@@ -59,8 +72,12 @@ def trim(
     for archive in present:
         if size - freed <= limit or stop():
             break
-        if archive.recipe is None or archive.used > now - keep:
-            continue
+        if archive.recipe is None:
+            continue  # the complete file is the only copy
+        if archive.used > now - keep:
+            continue  # `Archives.open` has just returned it to somebody
+        # A recipe needs a compressor that gives the same bytes as the one that made the archive. An
+        # update of the system can change that, for example from zlib to zlib-ng.
         if can_rebuild(archives.store, archive.sha256, archive.recipe):
             archives.files.delete(archive.sha256)
             dropped, freed = dropped + 1, freed + archive.size
@@ -118,24 +135,35 @@ def plan_removal(
 
     Archives whose SHA-256 is in `spared`, or that were used less than `keep` seconds ago, stay.
     """
+    # Every archive has the automatic pin. Without it, the marks show what somebody has pinned.
     marks = ReachableBlocks(archives.store, frozenset({PIN}))
     made = RemovalPlan(marks)
     if not limit or store_size(archives) <= limit:
         return made
     marks.update()
-    since = archives.store.clock() - keep
+    in_use_since = archives.store.clock() - keep
     kept: list[Archive] = []
-    rest: list[Archive] = []
+    candidates: list[Archive] = []
     for archive in archives.listing():
         is_protected = archive.sha256 in spared or archive.root.multihash in marks.seen
-        made.protected += archive.size if is_protected else 0
-        (kept if is_protected or archive.used > since else rest).append(archive)
+        if is_protected:
+            made.protected += archive.size
+            kept.append(archive)
+        elif archive.used > in_use_since:
+            # It stays for now, but does not count as protected: a later round can remove it.
+            kept.append(archive)
+        else:
+            candidates.append(archive)
     for archive in kept:
         marks.keep(archive.root)
-    fresh = sum(file.size for file in archives.new())
-    whole = sum(_whole_size(archives, archive) for archive in kept)
-    space = limit * FILL - fresh - whole - _stored(archives.store, marks.seen)
-    made.archives = _archives_to_remove(archives, marks, rest, space, limit)
+    # Downloads that were not added yet take space, but have no record by which to remove them.
+    new_files = sum(file.size for file in archives.new())
+    kept_files = sum(_whole_size(archives, archive) for archive in kept)
+    kept_blocks = _size_in_packs(archives.store, marks.seen)
+    space = limit * FILL - new_files - kept_files - kept_blocks
+    made.archives = _archives_to_remove(archives, marks, candidates, space, limit)
+    # Find the blocks that only the removed archives use. That needs a copy of the marks, because
+    # `remove_unpinned` would take an archive that is marked in `marks` for a pinned one.
     reached = ReachableBlocks(archives.store)
     reached.seen = set(marks.seen)
     for archive in made.archives:
@@ -170,7 +198,10 @@ def enforce_limit(
         progress(len(made.archives), done, archive.filename)
         if stop():
             break
+        # Planning takes a while, so this looks again whether the archive was used or pinned.
         removed += remove_unpinned(archives, archive, made.marks, forget)
+    # So far only complete files have left the disk. Blocks leave the index now, and the packs when
+    # those are compacted.
     collect(archives, grace=grace, settled=made.blocks, settled_grace=settled, progress=progress)
     if not stop():
         progress(0, 0, "compacting")
@@ -180,24 +211,30 @@ def enforce_limit(
 
 
 def _archives_to_remove(
-    archives: Archives, marks: ReachableBlocks, rest: list[Archive], space: float, limit: int
+    archives: Archives, marks: ReachableBlocks, candidates: list[Archive], space: float, limit: int
 ) -> list[Archive]:
     """Mark the most recently used archives that fit; return the others, oldest first."""
     gone: list[Archive] = []
-    full = False
-    for archive in sorted(rest, key=lambda one: (one.used, one.id), reverse=True):
-        if full:
+    is_full = False
+    # Times of use are whole seconds, so many are equal. Of those, the one added last is the newest.
+    for archive in sorted(candidates, key=lambda one: (one.used, one.id), reverse=True):
+        if is_full:
+            # Even if it is small enough: an older archive does not stay in place of a newer one.
             gone.append(archive)
             continue
         new = marks.keep(archive.root)
-        cost = _whole_size(archives, archive) + _stored(archives.store, new)
+        cost = _whole_size(archives, archive) + _size_in_packs(archives.store, new)
         if cost <= space:
             space -= cost
             continue
+        # It was marked only to learn its cost.
         marks.seen.difference_update(new)
         gone.append(archive)
-        # An archive that is larger than the limit does not push out the others.
-        full = cost <= limit * FILL
+        # An archive that would not fit into an empty store says nothing about the space that is
+        # left. One wheel of 3 GB must not push everything older out of a store of 2 GB.
+        could_ever_fit = cost <= limit * FILL
+        if could_ever_fit:
+            is_full = True
     return gone[::-1]
 
 
@@ -205,9 +242,11 @@ def _whole_size(archives: Archives, archive: Archive) -> int:
     return 0 if archives.whole(archive) is None else archive.size
 
 
-def _stored(store: DiskBlockstore, hashes: Iterable[bytes]) -> float:
+def _size_in_packs(store: DiskBlockstore, hashes: Iterable[bytes]) -> float:
     """Return the approximate size of blocks in packs: their share of the compressed frames."""
     total, wanted = 0.0, list(hashes)
+    # In parts, because SQLite limits the number of parameters. Adding 1.0 avoids a division of
+    # integers, and one by zero for a frame that has only the empty block.
     for at in range(0, len(wanted), 500):
         some = wanted[at : at + 500]
         (part,) = store.index.read(
