@@ -7,6 +7,13 @@ data in between, programs see different files. The parser rejects such archives:
 adjacent from the first byte to the directory, both headers must agree, and nothing may follow the
 end record.
 
+For example, pip reads the central directory, while an installer that unpacks a wheel as it arrives
+reads the local headers. A member that is missing from the directory would be installed only by the
+second, and a scanner that reads like the first would never see it.
+
+Sizes and offsets have 32 bits. For larger ones, the field is filled with ones, and the value is in
+a *zip64* extra field or end record. Some programs write those for small files, too.
+
 Parsing functions are generators that yield (offset, count) and receive the data. So the same code
 works in memory, on disk and with HTTP range requests. `run` executes them synchronously.
 
@@ -166,12 +173,15 @@ def read(data: Sliceable) -> Zip:
 
     directory = run(read_directory(len(data), strict=False), piece)
     members, at = run(read_members(directory, strict=False), piece), directory.start
+    # A recipe has one list of members, from which it writes both the members and the directory. So
+    # their order must be the same. It also fills in sizes and offsets, in fields of 32 bits only.
     for member in members:
         is_plain = member.content_size < _FULL and member.after in DESCRIPTORS
         if member.central.start != at or not is_plain:
             raise InvalidArchive("zip file has unordered or very large members")
         at = member.central.stop
     if data[at : at + 4] != END_MAGIC:
+        # Only a zip64 end record can be between the directory and the end record.
         raise InvalidArchive("zip64 files are not supported")
     return Zip(members, bytes(data[at:]))
 
@@ -181,7 +191,9 @@ def read_directory(size: int, *, strict: bool = True) -> Steps[CentralDirectory]
 
     With `strict`, rejects members that programs may read differently. Raises InvalidArchive.
     """
-    for count in (TAIL, END + 0xFFFF):  # the second has room for the longest comment
+    # The end record is followed by a comment of unknown length, so it has to be searched for. The
+    # second try has room for the longest comment, and is rarely needed.
+    for count in (TAIL, END + 0xFFFF):
         start = max(0, size - count)
         tail = ArchiveTail(start, (yield start, size - start))
         at = tail.data.rfind(END_MAGIC)
@@ -191,14 +203,22 @@ def read_directory(size: int, *, strict: bool = True) -> Steps[CentralDirectory]
         raise InvalidArchive("not a zip file")
     disk, first, *numbers, comment = struct.unpack_from("<4H2IH", tail.data, at + 4)
     stop = tail.start + at
-    if disk or first or stop + END + comment != size:
+    spans_disks = disk or first
+    # With data after the comment, programs differ in which end record they find, if any.
+    is_at_end = stop + END + comment == size
+    if spans_disks or not is_at_end:
         raise InvalidArchive("zip end record is not at the end")
     if at >= _LOCATOR and tail.data.startswith(_LOCATOR_MAGIC, at - _LOCATOR):
+        # A zip64 file: another end record and its locator are between the directory and this one.
         stop -= _LOCATOR + _END64
         numbers = _wide(stop, numbers, (yield from tail.get(max(0, stop), _END64 + _LOCATOR)))
     here, members, length, start = numbers
+    # `here` counts the members on this disk, which must be all of them. And the directory must end
+    # where the end records begin. Otherwise some programs trust `start`, while Python's zipfile
+    # assumes that data was put before the archive, and shifts all offsets.
     if here != members or start + length != stop:
         raise InvalidArchive("zip end record does not match the file")
+    # Before the directory is requested, because all of it is held in memory.
     if length > MAX_DIRECTORY or members > MAX_MEMBERS:
         raise InvalidArchive(
             f"zip file has a central directory that is too large ({members:,} members)"
@@ -210,16 +230,21 @@ def read_directory(size: int, *, strict: bool = True) -> Steps[CentralDirectory]
 def _wide(at: int, narrow: Sequence[int], records: bytes) -> list[int]:
     """Return the numbers of a zip64 end record.
 
-    `records` is that record and its locator, at `at`.
+    `records` is that record and its locator, at `at`. `narrow` has the same four numbers from the
+    ordinary end record: members on this disk, all members, size and start of the directory.
     """
     magic, size, _, disk, first, *wide = struct.unpack("<4sQ3I4Q", records[:_END64])
-    _, also, where, disks = struct.unpack("<4sIQI", records[_END64:])
+    _, locator_disk, where, disks = struct.unpack("<4sIQI", records[_END64:])
+    # Some programs follow the locator, and others expect a record of the usual size right before
+    # it. Both must find this one. Its `size` does not count the first 12 bytes.
     if magic != _END64_MAGIC or size != _END64 - 12 or where != at:
         raise InvalidArchive("zip64 end record is in the wrong place or of an unknown kind")
     full = (_FULL_COUNT, _FULL_COUNT, _FULL, _FULL)
+    # A program may use a narrow number unless it is filled with ones, so the others must be right.
     differ = any(n not in {w, f} for n, w, f in zip(narrow, wide, full, strict=True))
-    differ = differ or narrow[0] != narrow[1]
-    if disk or first or also or disks > 1 or differ:
+    counts_differ = narrow[0] != narrow[1]
+    spans_disks = disk or first or locator_disk or disks > 1
+    if spans_disks or differ or counts_differ:
         raise InvalidArchive("zip file has two end records that differ")
     return wide
 
@@ -243,11 +268,15 @@ def _entries(records: bytes, start: int, count: int, *, strict: bool) -> list[Ce
             )
         if strict:
             _check_name(raw, flags)
+            # A comment is room for data that looks like further headers. And programs differ in
+            # whether `a/` with content is a file or a directory.
             if comment or (size and name.endswith("/")):
                 raise InvalidArchive(
                     f"zip member {name!r} has a comment, or is a directory with content"
                 )
+        # An extra field is parsed for its zip64 numbers, or to check that it has no second name.
         if (strict and field) or _FULL in (packed, size, offset):
+            # It has only the numbers whose own field is filled with ones, in this order.
             wide = iter(_extra(field, raw))
             size, packed, offset = (
                 next(wide, -1) if number == _FULL else number for number in (size, packed, offset)
@@ -259,6 +288,7 @@ def _entries(records: bytes, start: int, count: int, *, strict: bool) -> list[Ce
         at = comment_at + comment
     if at != len(records):
         raise InvalidArchive("zip central directory has data after its last member")
+    # Of two members with one name, some programs take the first and others the last.
     if strict and len({entry.name for entry in found}) != count:
         raise InvalidArchive("zip file has two members with the same name")
     return found
@@ -272,6 +302,9 @@ def _placed(entries: list[CentralEntry], stop: int) -> tuple[CentralEntry, ...]:
         raise InvalidArchive("zip file has data before its first member")
     for number, entry in enumerate(entries):
         end = starts[number + 1]
+        # What is not the stream must be a local header, with a name and an extra field of at most
+        # 0xFFFF bytes each, and perhaps a descriptor. `_member` checks the exact size. This check
+        # needs no further request, and stops bombs whose members all share one stream.
         headers = end - entry.offset - entry.packed
         if not LOCAL <= headers <= LOCAL + 2 * 0xFFFF + _WIDE_DESCRIPTORS[-1]:
             raise InvalidArchive(
@@ -285,27 +318,36 @@ def _check_name(raw: bytes, flags: int) -> None:
     """Raise InvalidArchive for names that programs read differently or not at all."""
     if _PRINTABLE_ASCII.fullmatch(raw):
         return
+    # Without the flag, the format says code page 437, but many programs use the system's encoding.
     try:
         raw.decode("utf-8" if flags & UTF8 else "ascii")
     except UnicodeDecodeError:
         raise InvalidArchive(f"zip member name has an unknown encoding: {raw!r}") from None
+    # For example, Python's zipfile cuts a name at a zero byte.
     if not raw or min(raw) < 0x20 or 0x7F in raw:
         raise InvalidArchive(f"zip member name is empty or has control characters: {raw!r}")
 
 
 def _extra(field: bytes, name: bytes) -> tuple[int, ...]:
-    """Return the numbers in the zip64 extra field."""
+    """Return the numbers in the zip64 extra field, after checking all extra fields of a header.
+
+    `field` is a sequence of them, each with its kind, its size and its value.
+    """
     found: tuple[int, ...] = ()
     kinds, at = set(), 0
     while at < len(field):
+        # Padded, so that a truncated field reaches the check below and raises no struct.error.
         kind, size = struct.unpack_from("<2H", field.ljust(at + 4), at)
         value = field[at + 4 : at + 4 + size]
         at += 4 + size
-        if at > len(field) or (kind in kinds and kind in {_ZIP64, _OTHER_NAME}):
+        # These two override the header. If one is repeated, programs differ in which they use.
+        is_ambiguous = kind in kinds and kind in {_ZIP64, _OTHER_NAME}
+        if at > len(field) or is_ambiguous:
             raise InvalidArchive(f"zip member {decode_name(name)!r} has a damaged extra field")
         kinds.add(kind)
         if kind == _ZIP64:
             found = struct.unpack_from(f"<{size // 8}Q", value)
+        # Info-ZIP's "Unicode path": a version, a checksum, and a name that only some programs use.
         if kind == _OTHER_NAME and value[5:] != name:
             raise InvalidArchive(f"zip member has two names: {name!r} and {value[5:]!r}")
     return found
@@ -314,10 +356,14 @@ def _extra(field: bytes, name: bytes) -> tuple[int, ...]:
 def read_members(
     directory: CentralDirectory, since: int = 0, *, strict: bool = True
 ) -> Steps[tuple[ZipMember, ...]]:
-    """Read the local headers from offset `since` on. They must agree with the central directory."""
+    """Read the local headers from offset `since` on. They must agree with the central directory.
+
+    Over HTTP each header would cost a request, so such callers check only those in the tail.
+    """
     members = []
     for entry in directory.entries:
         if entry.offset >= since:
+            # The size of header and descriptor together; only the header says how it is divided.
             count = entry.end - entry.offset - entry.packed
             head = yield from directory.tail.get(entry.offset, count)
             member = _member(entry, head, strict=strict)
@@ -343,6 +389,7 @@ def read_content(directory: CentralDirectory, entry: CentralEntry, limit: int) -
     if entry.method == DEFLATED:
         inflater = zlib.decompressobj(-zlib.MAX_WBITS)
         try:
+            # One byte more than is stated shows that the header lies, without unpacking a bomb.
             stream = inflater.decompress(stream, entry.size + 1)
         except zlib.error as error:
             raise InvalidArchive(f"zip member {entry.name!r} is damaged: {error}") from None
@@ -359,9 +406,13 @@ def _check_descriptor(entry: CentralEntry, found: bytes) -> None:
 
 
 def _member(entry: CentralEntry, head: bytes, *, strict: bool) -> ZipMember:
-    """Return the positions of a member's parts. `head` is all of its data except the stream."""
+    """Return the positions of a member's parts.
+
+    `head` starts with the local header, and is as long as all of the member except its stream.
+    """
     magic, flags, method, crc, packed, size, name, extra = struct.unpack_from("<4s2x2H4x3I2H", head)
     stream = LOCAL + name + extra
+    # What is left follows the stream. Anything but a descriptor there could be a hidden member.
     after = len(head) - stream
     possible = DESCRIPTORS + _WIDE_DESCRIPTORS if entry.flags & STREAMED else (0,)
     if magic != LOCAL_MAGIC or after not in possible:
@@ -371,13 +422,21 @@ def _member(entry: CentralEntry, head: bytes, *, strict: bool) -> ZipMember:
         if extra and (wide := _extra(head[LOCAL + name : stream], raw)):
             # Programs that read sequentially use the size in the extra field.
             size = wide[0] if size == _FULL else size
-            packed = wide[1] if len(wide) > 1 else wide[0] if method == STORED else -1
+            if len(wide) > 1:
+                packed = wide[1]
+            elif method == STORED:
+                packed = wide[0]  # without compression, one number is both sizes
+            else:
+                packed = -1  # they cannot know where the stream ends, so this matches no entry
         same = (raw, flags & _COMPARED_FLAGS, method) == (
             entry.name.encode(), entry.flags & _COMPARED_FLAGS, entry.method
         )  # fmt: skip
         sums = (crc, packed, size)
-        later = flags & STREAMED and not any(sums)
-        if not same or (sums != (entry.crc, entry.packed, entry.size) and not later):
+        # A program that writes to a pipe cannot go back to fill these in. It leaves zeros, and
+        # writes a descriptor after the stream, which the callers compare with the directory.
+        are_in_descriptor = flags & STREAMED and not any(sums)
+        sums_agree = are_in_descriptor or sums == (entry.crc, entry.packed, entry.size)
+        if not same or not sums_agree:
             raise InvalidArchive(f"zip member {entry.name!r} has two headers that differ")
     start = entry.offset + stream
     return ZipMember(
@@ -390,12 +449,23 @@ def descriptor(size: int, crc: int, packed: int, content: int) -> bytes:
     """Return a data descriptor of this size."""
     form = "<4sIQQ" if size in _WIDE_DESCRIPTORS else "<4sIII"
     fields = struct.pack(form, DESCRIPTOR_MAGIC, crc, packed, content)
-    return fields[len(fields) - size :]
+    return fields[len(fields) - size :]  # the shorter forms lack the signature
 
 
 def decode_name(raw: bytes) -> str:
     """Decode a member's name. Bytes that are not UTF-8 become lone surrogates."""
     return raw.decode("utf-8", "surrogateescape")
+
+
+# Headers as templates for recipes. These bytes of a header are left out, and filled in again:
+#
+#                                     local    central
+#     time and date                   10:14    12:16     stored apart: each build has new ones
+#     checksum, packed size, size     14:26    16:28     calculated from the content
+#     offset of the local header               42:46     calculated from the position
+#
+# Bytes 26:30 of a local header are the lengths of its name and its extra field. They say where the
+# central header starts in a template, which is the two headers joined.
 
 
 def take_head(data: memoryview, member: ZipMember) -> ZipHeaders | None:
@@ -408,6 +478,8 @@ def take_head(data: memoryview, member: ZipMember) -> ZipHeaders | None:
     head = ZipHeaders(bytes(local + central), head.time)
     packed = member.stream.stop - member.stream.start
     given = fill_head(head, member.crc, packed, member.content_size, member.local.start)
+    # Filling in may not give the original, for example if the two headers have different times.
+    # Then the caller keeps them as they are, with `whole_head`.
     return head if given == (bytes(data[member.local]), bytes(data[member.central])) else None
 
 
