@@ -16,7 +16,11 @@ A bucket has no transactions: one home may delete an archive at the moment when 
 home takes a missing or damaged object off its list, and downloads it again at the next request.
 
 While the bucket is unavailable, new archives stay on the local disk, and `share` and `delete` leave
-a file in `pending/`. `catch_up` does the rest.
+a file in `pending/`. `catch_up` does the rest. After a failure, these two, `put` and `adopt` leave
+the bucket alone for `PAUSE` seconds. Otherwise each download would wait for a time-out.
+
+Two errors must not be confused. FileNotFoundError means that the bucket works and the object is
+gone, so the archive is forgotten. RemoteStoreError means that nothing is known, so it stays listed.
 """
 
 from __future__ import annotations
@@ -66,6 +70,7 @@ READ_TIMEOUT = timedelta(seconds=5)
 UPLOAD_TIMEOUT = timedelta(seconds=60)
 """The same while a part of an archive is sent."""
 MIN_READ, MAX_READ = 2**18, 2**23
+"""The smallest and the largest range that is requested, in bytes."""
 
 
 class _ListEntry(NamedTuple):
@@ -83,6 +88,7 @@ class BucketArchives:
         self._bucket = connect(url)
         self._uploads = connect(url, UPLOAD_TIMEOUT)
         self._url = url.partition("?")[0].rstrip("/")
+        # A list for each URL: what one bucket has says nothing about the next that is configured.
         self._list = root / "buckets" / hashlib.sha256(self._url.encode()).hexdigest()[:16]
         self._pending = self._list / "pending"
         self._local = LocalArchives(root)
@@ -100,8 +106,10 @@ class BucketArchives:
     def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
         """Upload a finished file, or keep it on the disk if that fails."""
         check_names(sha256, filename)
+        # As in every store, an archive keeps the name under which it came first.
         known = self.find(sha256)
         name = known.filename if known else filename
+        # A missing source is not the bucket's fault. The local store raises the error for it.
         if not self._is_paused() and source.exists():
             try:
                 stored = self._upload(source, sha256, name)
@@ -118,6 +126,8 @@ class BucketArchives:
         if self._entry(sha256) is None:
             return
         self._pending.mkdir(exist_ok=True)
+        # One rename takes it off the list and notes the deletion, so a crash cannot come between
+        # the two. If the entry is gone, another process has just done the same.
         with suppress(FileNotFoundError):
             self._entry_path(sha256).replace(self._pending / f"{sha256}.delete")
         if not self._is_paused():
@@ -131,6 +141,7 @@ class BucketArchives:
         paths = (path for part in sorted(self._list.glob("??")) for path in sorted(part.iterdir()))
         listed = filter(None, (self._listed(path.name) for path in paths))
         key = attrgetter("sha256")
+        # During an upload, an archive is both on the disk and on the list. It is yielded once.
         return (next(same) for _, same in groupby(merge(self._local, listed, key=key), key))
 
     def strays(self) -> Iterable[Path]:
@@ -142,6 +153,7 @@ class BucketArchives:
         with suppress(OSError):
             self._pending.mkdir(parents=True, exist_ok=True)
             (self._pending / f"{sha256}.share").touch()
+            # Without an entry it is still on the local disk. `catch_up` shares it after the upload.
             if not self._is_paused() and self._entry(sha256) is not None:
                 self._mark_public(sha256)
 
@@ -152,13 +164,14 @@ class BucketArchives:
         hasher = FileHasher()
         try:
             check_names(sha256, filename)
+            # Without this mark it may be a private package, which knowing its hash must not reveal.
             with self._errors():
                 self._bucket.head(f"{sha256}/public")
             entry = self._verify(sha256, filename, max_size, hasher.update)
             self._claim(sha256)
             return self._add_entry(sha256, entry), hasher.finish().cid
         except (FileNotFoundError, InvalidArgument):
-            pass
+            pass  # the usual case: no home has shared it, and the caller asks its next source
         except OSError as error:
             log.warning("cannot look for %s: %s", filename, error.strerror)
         return None
@@ -178,16 +191,19 @@ class BucketArchives:
             if path.suffix == ".delete":
                 self._release(path.stem)
             elif self.find(path.stem) is None:
+                # It was to be shared, but has been deleted since.
                 path.unlink(missing_ok=True)
             else:
                 self._mark_public(path.stem)
 
     def _upload(self, source: Path, sha256: str, filename: str) -> StoredArchive:
         size = source.stat().st_size
+        # The claim comes first, or another home that is just leaving would delete the new object.
         self._claim(sha256)
         with self._errors(may_be_missing=False):
             etag = self._uploads.put(f"{sha256}/archive", source, max_concurrency=4)["e_tag"]
         stored = self._add_entry(sha256, _ListEntry(filename, size, time.time(), etag))
+        # Only now, so that `find` has the archive in one place or the other at every moment.
         self._local.delete(sha256)
         return stored
 
@@ -200,6 +216,7 @@ class BucketArchives:
         """Keep other homes, and a pending deletion of this one, from deleting an archive."""
         pending = self._pending / f"{sha256}.delete"
         if pending.exists():
+            # If `_release` is at work, wait for it. Otherwise it could delete the claim below.
             with FileLock(self._list / "delete.lock"):
                 pending.unlink(missing_ok=True)
         with self._errors(may_be_missing=False):
@@ -211,12 +228,14 @@ class BucketArchives:
         with FileLock(self._list / "delete.lock"), self._errors(may_be_missing=False):
             if pending.exists() and self._entry(sha256) is None:
                 self._delete_object(f"{sha256}/homes/{self._home_id}")
+                # The last home to leave deletes the archive.
                 if not self._bucket.list(f"{sha256}/homes").collect():
                     self._delete_object(f"{sha256}/archive")
                     self._delete_object(f"{sha256}/public")
             pending.unlink(missing_ok=True)
 
     def _delete_object(self, key: str) -> None:
+        # An earlier try may have got this far, or another home is deleting it too.
         with suppress(FileNotFoundError):
             self._bucket.delete(key)
 
@@ -232,6 +251,7 @@ class BucketArchives:
         with self._errors():
             response = self._bucket.get(f"{sha256}/archive")
             size, etag = response.meta["size"], response.meta["e_tag"]
+            # Anybody with access to the bucket can put a huge object there. It is not downloaded.
             if size <= max_size:
                 for data in map(bytes, response.stream(MIN_READ)):
                     digest.update(data)
@@ -243,12 +263,15 @@ class BucketArchives:
         return _ListEntry(filename, size, time.time(), etag)
 
     def _read(self, sha256: str, start: int, stop: int) -> bytes:
+        """Return a range of an archive, from an object whose hash is known to be right."""
         entry = self._entry(sha256)
         if entry is None:
             raise FileNotFoundError(errno.ENOENT, f"{self._url}: the archive was deleted")
         try:
             data = self._read_unchanged(sha256, entry, start, stop)
             if data is None:
+                # The object has been replaced. If another home has uploaded the same file, the hash
+                # is right and the new ETag is noted. Otherwise this raises FileNotFoundError.
                 entry = self._verify(sha256, entry.filename, entry.size)
                 self._add_entry(sha256, entry)
                 data = self._read_unchanged(sha256, entry, start, stop)
@@ -257,10 +280,12 @@ class BucketArchives:
             # listing fails as well.
             with self._errors(may_be_missing=False):
                 self._bucket.list(sha256).collect()
+            # It is really gone or damaged. Forget it, unless another thread has stored it again.
             if self._entry(sha256) == entry:
                 self._entry_path(sha256).unlink(missing_ok=True)
             raise
         if data is None:
+            # It has changed again since it was hashed. It may well be intact, so it stays listed.
             raise RemoteStoreError(errno.EIO, f"{self._url}: the archive is being replaced")
         return data
 
@@ -283,7 +308,9 @@ class BucketArchives:
         return self._list / sha256[:2] / sha256
 
     def _entry(self, sha256: str, filename: str | None = None) -> _ListEntry | None:
+        """Return what the list says about an archive. An unreadable entry counts as none."""
         try:
+            # The hash becomes part of a path. Without a file name, it also stands in for that.
             check_names(sha256, sha256 if filename is None else filename)
             return _ListEntry(*json.loads(self._entry_path(sha256).read_bytes()))
         except (InvalidArgument, OSError, TypeError, ValueError):
@@ -306,6 +333,7 @@ class BucketArchives:
     @cached_property
     def _home_id(self) -> str:
         path = self._list / "home-id"
+        # If two processes of a new home get here at once, one writes the file and both read it.
         with suppress(FileExistsError):
             write_atomically(path, secrets.token_hex(16).encode(), only_new=True)
         return path.read_text("ascii")
@@ -315,7 +343,11 @@ class BucketArchives:
 
     @contextmanager
     def _errors(self, *, may_be_missing: bool = True) -> Iterator[None]:
-        """Raise errors of the object store as those of files."""
+        """Raise errors of the object store as those of files, and start a pause after an outage.
+
+        Pass `may_be_missing=False` for a request that needs no existing object, such as an upload.
+        There, "not found" means that the bucket itself is missing, which counts as an outage.
+        """
         try:
             yield
         except (BaseError, FileNotFoundError) as error:
@@ -326,7 +358,11 @@ class BucketArchives:
 
 
 class _ObjectReader(io.RawIOBase):
-    """A file made of range requests, which grow while it is read sequentially."""
+    """A file made of range requests, which grow while it is read sequentially.
+
+    Reading a wheel's metadata takes a few small ranges, but sending the wheel takes all of it.
+    `_data` is the last range, and `_start` its position in the file.
+    """
 
     def __init__(self, read: Callable[[int, int], bytes], size: int) -> None:
         self._read = read
@@ -341,7 +377,8 @@ class _ObjectReader(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        position = offset + (0, self._position, self._size)[whence]
+        origins = (0, self._position, self._size)  # for SEEK_SET, SEEK_CUR and SEEK_END
+        position = offset + origins[whence]
         if position < 0:
             raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
         self._position = position
@@ -352,7 +389,10 @@ class _ObjectReader(io.RawIOBase):
             return 0
         offset = self._position - self._start
         if not 0 <= offset < len(self._data):
-            ahead = 4 * offset if offset == len(self._data) else 0
+            # A reader that has used up the last range will probably go on, so it gets four times as
+            # much. After a jump, the ranges start small again.
+            is_sequential = offset == len(self._data)
+            ahead = 4 * len(self._data) if is_sequential else 0
             stop = self._position + min(MAX_READ, max(MIN_READ, len(buffer), ahead))
             self._data = memoryview(self._read(self._position, min(stop, self._size)))
             self._start, offset = self._position, 0

@@ -38,6 +38,7 @@ MAX_RECORD = 10 * 2**10
 MAX_REASON = 200
 """Characters of a gateway's error message that are repeated."""
 NOT_FOUND_STATUSES = {404, 410, 412, 451}
+"""Besides 404: the gateway blocks the content (410, 451), or does not have it cached (412)."""
 
 T = TypeVar("T")
 
@@ -78,6 +79,8 @@ class DirectHttp:
         try:
             with self._connections.exchange(request) as response:
                 body = response.read(limit)
+                # If the connection closes early, `read` with a limit returns less and raises no
+                # error. `length` is what is still missing of the Content-Length.
                 if len(body) < limit and response.length:
                     raise Unavailable(f"{self.url}: the response is truncated")
                 headers = {name.lower(): value for name, value in response.headers.items()}
@@ -136,6 +139,8 @@ class GatewayClient:
         """Return a block's length by a HEAD request."""
         answer = self._ask("HEAD", f"/ipfs/{cid}?format=raw", "ipld.raw")
         length = answer.headers.get("content-length", "")
+        # A gateway need not state the length, and it has the block all the same. `int` would raise
+        # an error for a header with thousands of digits.
         return int(length) if length.isdecimal() and len(length) < 20 else 0
 
     def records(self, name: str) -> list[bytes]:
@@ -149,6 +154,7 @@ class GatewayClient:
             "User-Agent": "dpip",
             "Accept-Encoding": "identity",
         }
+        # One byte more tells a body that is too large from one that just fits.
         answer = self._http.send(HttpRequest(method, target, headers), limit + 1)
         if answer.status != 200:
             error = NotFound if answer.status in NOT_FOUND_STATUSES else Unavailable
@@ -175,7 +181,7 @@ class GatewayBlockstore:
 
     def get(self, cid: CID) -> bytes:
         """Return the block from the first gateway that sends the right data."""
-        data = inline(cid)
+        data = inline(cid)  # an identity CID contains its data, so nobody has to be asked
         return data if data is not None else self._first(lambda remote: remote.get(cid))
 
     def has(self, cid: CID) -> bool:
@@ -205,6 +211,8 @@ class GatewayBlockstore:
     def records(self, name: str) -> list[bytes]:
         """Return the IPNS records of all gateways that have one for a name, unverified."""
         found = []
+        # All are asked, because the first to answer may have an old record. The list starts all
+        # requests before the loop waits for one.
         for answer in [in_thread(partial(remote.records, name)) for remote in self._remotes]:
             with contextlib.suppress(IpfsError):
                 found += answer.result()
@@ -213,15 +221,19 @@ class GatewayBlockstore:
     def _first(self, ask: Callable[[Remote], T]) -> T:
         """Return the first good answer. The next gateway is asked when one is slow or fails."""
         if len(self._remotes) == 1:
-            return ask(self._preferred)
+            return ask(self._preferred)  # there is nobody else to ask, so no thread is needed
         waiting: dict[Future[T], Remote] = {}
         problems: list[IpfsError] = []
+        # The one that answered last comes first, so a gateway that is down delays one block and not
+        # each of them. The others keep their order.
         remaining = sorted(self._remotes, key=lambda remote: remote is not self._preferred)
         while remaining or waiting:
             if remaining:
                 remote = remaining.pop(0)
                 waiting[in_thread(partial(ask, remote))] = remote
-            done, _ = wait(waiting, self._hedge_after if remaining else None, FIRST_COMPLETED)
+            # Slow requests stay in the race. Once all are asked, only their own time-outs end it.
+            patience = self._hedge_after if remaining else None
+            done, _ = wait(waiting, patience, FIRST_COMPLETED)
             for future in done:
                 remote = waiting.pop(future)
                 try:
@@ -255,9 +267,15 @@ def in_thread(work: Callable[[], T]) -> Future[T]:
 def _main_error(problems: Sequence[IpfsError]) -> IpfsError:
     """Return one error with all reasons: NotFound only if no gateway failed in another way."""
     others = [problem for problem in problems if not isinstance(problem, NotFound)]
-    kinds = (ContentMismatch, LimitExceeded) if others else (NotFound,)
-    kind = next((kind for kind in kinds if isinstance((others or problems)[0], kind)), Unavailable)
-    return kind("; ".join(map(str, problems)))
+    reasons = "; ".join(map(str, problems))
+    if not others:
+        return NotFound(reasons)
+    # A gateway that failed may have the block, so the caller must not conclude that there is none.
+    if isinstance(others[0], ContentMismatch):
+        return ContentMismatch(reasons)
+    if isinstance(others[0], LimitExceeded):
+        return LimitExceeded(reasons)
+    return Unavailable(reasons)
 
 
 def _reason(answer: Answer) -> str:
