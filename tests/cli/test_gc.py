@@ -13,7 +13,7 @@ from tests.simple.fixture_index import Archive, wheel
 
 from dpip.cli import main
 from dpip.features.private.packages import PrivatePackages
-from dpip.ipfs.disk.archive_store import LocalArchives
+from dpip.ipfs.archive.store import LocalArchives
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.upload import Upload
 from dpip.store.catalog.catalog import Catalog

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dpip.ipfs import car, traverse
+from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import InvalidBlock, IpfsError, LimitExceeded
-from dpip.ipfs.unixfs import dag, files, hamt, nodes
+from dpip.ipfs.unixfs import dag, files, hamt, nodes, traverse
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -91,7 +91,7 @@ def test_walk_is_limited(store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatc
 def test_two_names_with_one_hash_are_refused(
     store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hamt, "key", lambda name: 7)
+    monkeypatch.setattr(hamt, "hash_name", lambda name: 7)
     shard = hamt.Shard()
     shard.set(loader(store), dagpb.Link(LEAF, "one", 1))
     with pytest.raises(LimitExceeded):

@@ -15,7 +15,7 @@ from starlette.types import ASGIApp
 from tests.simple.asking import monitored
 
 from dpip.base.handlers.requests import GET
-from dpip.ipfs.disk.archive_store import local_archive
+from dpip.ipfs.archive.store import local_archive
 from dpip.node.access.policy import Access, Route
 from dpip.node.routing import router
 from dpip.simple.model import Project, ProjectEntry

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.files import ShareMetadata
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies, PagePeers
-    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs import Blockstore
     from dpip.node.access.policy import Route, View
     from dpip.node.admin.application import Operations
     from dpip.node.index import NamedSource, UpstreamLayer

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.base.handlers.responses import Handler
-    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs import Blockstore
     from dpip.simple.server import FileHandler
 
 

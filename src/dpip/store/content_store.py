@@ -32,14 +32,9 @@ from dpip import settings
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, UsageError
 from dpip.base.system.files import REMOVED
 from dpip.home import Home, disk_errors, prepare
-from dpip.ipfs.archive.encoders import Search
-from dpip.ipfs.disk import size_limit
-from dpip.ipfs.disk import size_limit as limits
-from dpip.ipfs.disk.archive_store import LocalArchives, RemoteStoreError, SharedArchiveStore
-from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.compact import compact
-from dpip.ipfs.disk.reindex import reindex
-from dpip.ipfs.disk.store import DiskBlockstore
+from dpip.ipfs import disk
+from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore, open_bucket
+from dpip.ipfs.disk import Archives, DiskBlockstore, compact, reindex
 from dpip.ipfs.errors import (
     ContentMismatch,
     Damaged,
@@ -51,6 +46,7 @@ from dpip.ipfs.errors import (
     Unavailable,
     Unwritable,
 )
+from dpip.ipfs.recipes import Search
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import prefetched_hashes
 from dpip.store.sqlite import DatabaseTooNew
@@ -60,8 +56,8 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
-    from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
-    from dpip.ipfs.disk.archives import Archive
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.ipfs.disk import Archive
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
 
@@ -165,9 +161,7 @@ def open_archives(home: Path) -> ArchiveStore:
 
 def _open_bucket(root: Path, url: str) -> ArchiveStore:
     try:
-        from dpip.ipfs.bucket import BucketArchives  # noqa: PLC0415 - an extra
-
-        return BucketArchives(root, url)
+        return open_bucket(root, url)
     except ImportError as error:
         raise UsageError(
             f"the setting archive_url needs a package that is not installed: {error.name}",
@@ -354,11 +348,11 @@ def maintain(
         if isinstance(archives.files, SharedArchiveStore):
             # Uploads and deletions that an outage of the bucket has left undone.
             archives.files.catch_up(stop)
-        trimmed = size_limit.trim(archives, hot_size, stop=stop)
+        trimmed = disk.trim(archives, hot_size, stop=stop)
         # Trimming loses nothing, because those files can be rebuilt. So it goes before the limit.
         freed = trimmed.freed
-        if limit is not None and 0 < limit.size < limits.store_size(archives) and not stop():
-            limited = limits.enforce(
+        if limit is not None and 0 < limit.size < disk.store_size(archives) and not stop():
+            limited = disk.enforce_limit(
                 archives,
                 limit.size,
                 spared=limit.spared(),
@@ -371,5 +365,5 @@ def maintain(
             # Last, because deleted blocks keep their space until their pack is written anew.
             freed += compact(archives.store, pause=PAUSE).freed
         return MaintenanceResult(
-            taken, trimmed.dropped, freed, removed, limits.store_size(archives), protected
+            taken, trimmed.dropped, freed, removed, disk.store_size(archives), protected
         )

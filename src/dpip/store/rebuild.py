@@ -16,7 +16,7 @@ from dpip.store.soundness import hash_archive
 if TYPE_CHECKING:
     from collections.abc import Container
 
-    from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.store.catalog.catalog import Catalog
 
 

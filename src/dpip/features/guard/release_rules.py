@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from dpip.base.handlers.responses import Handler
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.serving import BlockedContent
-    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs import Blockstore
     from dpip.simple.server import FileHandler
 
 

@@ -11,7 +11,7 @@ from dpip.features.peers.koi_node import PeerConfig
 from dpip.features.peers.news.trust import BlockedNodes, Trust, key_hash
 from dpip.features.peers.operations import contact_url
 from dpip.home import Home
-from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.ipfs.archive import is_sha256
 from dpip.simple.routing import DEFAULT_SOURCE
 from koinode import KoiError, KoiNetNode
 from koinode.network.address import endpoint

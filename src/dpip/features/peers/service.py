@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.features.peers.news.index_heads import IndexHeads
     from dpip.features.peers.peer import PeerStatus
-    from dpip.ipfs.unixfs.files import Extent
+    from dpip.ipfs.unixfs import Extent
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
     from dpip.node.extensions import LiveSettings

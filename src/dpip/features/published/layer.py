@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.features.published.followed import FollowedIndexes
-    from dpip.ipfs.unixfs.files import Extent
+    from dpip.ipfs.unixfs import Extent
     from dpip.node.core import NodeCore
     from dpip.node.index import StandInFiles
     from dpip.settings import Settings

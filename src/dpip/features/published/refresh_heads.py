@@ -21,6 +21,7 @@ from filelock import FileLock, Timeout
 from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
+from dpip.base.system.files import write_atomically
 from dpip.base.system.processes import DETACHED
 from dpip.features.published.indexes import LINK, Subscription
 from dpip.features.published.ipfs_content import records
@@ -28,16 +29,13 @@ from dpip.features.published.merged import SavedListings
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import NoHead
 from dpip.home import Home, disk_errors, prepare
-from dpip.ipfs.cid import CID
+from dpip.ipfs import CID, ipns
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.gateway.client import in_thread
-from dpip.ipfs.names import ipns
-from dpip.ipfs.names.dnslink import DnsLinks
-from dpip.ipfs.names.keys import parse_name
-from dpip.ipfs.names.records import write_atomically
+from dpip.ipfs.ipns import DnsLinks, parse_name
+from dpip.ipfs.remote import in_thread
 
 if TYPE_CHECKING:
-    from dpip.ipfs.gateway.client import Remote
+    from dpip.ipfs.remote import Remote
     from dpip.settings import Settings
 
 

@@ -18,9 +18,8 @@ from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.layer import FollowedLayer
 from dpip.features.published.republish import RENEWAL_INTERVAL, renew
 from dpip.home import Home
-from dpip.ipfs.gateway.server import GatewayServer
-from dpip.ipfs.names.dnslink import DnsLinks
-from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.gateway import GatewayServer
+from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.node.access.policy import Access, Route
 from dpip.node.lifecycle import RELOAD_INTERVAL
 from dpip.node.routing import AND_BELOW
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
 
     from dpip.base.handlers.responses import Handler
     from dpip.features.peers.discovery.koi import PeerGraph
-    from dpip.ipfs.cid import CID
+    from dpip.ipfs import CID
     from dpip.node.access.policy import View
     from dpip.node.core import NodeCore
     from dpip.settings import Settings

@@ -26,7 +26,7 @@ from urllib.parse import urlsplit
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import PUBLIC_URL, base_path, header
 from dpip.base.http.addresses import is_inside, parse_address, parse_networks
-from dpip.ipfs.gateway.subdomains import Subdomain
+from dpip.ipfs.gateway import Subdomain
 from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from dpip.base.handlers.responses import Handler
     from dpip.client.ipc.owner import Owner
-    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs import Blockstore
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.rules import ReleaseRules
     from dpip.simple.page import PageSource

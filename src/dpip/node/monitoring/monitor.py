@@ -14,7 +14,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header, open_resources
 from dpip.base.handlers.responses import ErrorResponse
 from dpip.client.ipc.relay_protocol import PASS_THROUGH
-from dpip.ipfs.gateway.request import requested_path
+from dpip.ipfs.gateway import requested_path
 from dpip.node.access.error_answers import error_response
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 

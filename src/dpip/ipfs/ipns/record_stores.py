@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from typing import TYPE_CHECKING, Protocol
 
 from filelock import FileLock
 
-from dpip.base.system.files import create, rename_new, replace, sync
+from dpip.base.system.files import write_atomically
 
 from ..errors import InvalidRecord, NotFound
-from . import ipns
+from . import records
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -25,16 +24,16 @@ _FILES = "k*.ipns-record"
 class RecordStore(Protocol):
     """Stores one verified record for each name.
 
-    - `put` verifies the record. It returns the stored one, which is the old one if `ipns.best`
+    - `put` verifies the record. It returns the stored one, which is the old one if `records.best`
       prefers it. Raises InvalidRecord.
     - `get` returns the record as it was stored, even if it has expired, or raises NotFound.
     """
 
-    def get(self, name: CID) -> ipns.Record:
+    def get(self, name: CID) -> records.Record:
         """Return the record of a name."""
         ...
 
-    def put(self, name: CID, raw: bytes, now: int) -> ipns.Record:
+    def put(self, name: CID, raw: bytes, now: int) -> records.Record:
         """Store a record if it is better than the existing one."""
         ...
 
@@ -53,24 +52,24 @@ class DiskRecords:
         self._directory = directory
         self._guests = directory / "guests"
 
-    def get(self, name: CID) -> ipns.Record:
+    def get(self, name: CID) -> records.Record:
         """Return the record of a name, or raise NotFound."""
-        record = ipns.best(self._found(name).values())
+        record = records.best(self._found(name).values())
         if record is None:
             raise NotFound(f"no IPNS record for {name.encode('k')}")
         return record
 
-    def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> ipns.Record:
+    def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> records.Record:
         """Store a record if it is better than the existing one. Raises InvalidRecord.
 
         A guest's record also replaces an older one that is not from a guest.
         """
-        record = ipns.verify(raw, name, now)
+        record = records.verify(raw, name, now)
         self._directory.mkdir(parents=True, exist_ok=True)
         own, visiting = self._paths(name)
         with FileLock(self._directory / ".lock"):
             found = self._found(name)
-            best = ipns.best([*found.values(), record]) or record
+            best = records.best([*found.values(), record]) or record
             place = visiting if guest and own not in found else own
             if place not in found or found[place].raw != best.raw:
                 write_atomically(place, best.raw)
@@ -85,11 +84,11 @@ class DiskRecords:
         file = f"{name.encode('k')}.ipns-record"
         return self._directory / file, self._guests / file
 
-    def _found(self, name: CID) -> dict[Path, ipns.Record]:
+    def _found(self, name: CID) -> dict[Path, records.Record]:
         found = {}
         for path in self._paths(name):
             with contextlib.suppress(FileNotFoundError, InvalidRecord):
-                found[path] = ipns.verify(path.read_bytes(), name)
+                found[path] = records.verify(path.read_bytes(), name)
         return found
 
     def _remove_old_guests(self, newest: Path) -> None:
@@ -99,39 +98,3 @@ class DiskRecords:
         if too_many > 0:
             for path in sorted(others, key=lambda path: path.stat().st_mtime_ns)[:too_many]:
                 path.unlink()
-
-
-def _rename_new(scratch: Path, path: Path) -> None:
-    """Rename a temporary file, unless the target exists. Raises FileExistsError."""
-    try:
-        rename_new(scratch, path)
-    except FileExistsError:
-        raise
-    except OSError:
-        # Without hard links, two processes that write at the same moment may both succeed.
-        if path.exists():
-            raise FileExistsError(str(path)) from None
-        scratch.replace(path)
-
-
-def write_atomically(path: Path, data: bytes, mode: int = 0o644, *, only_new: bool = False) -> None:
-    """Write a file that is either complete or missing after a crash.
-
-    With `only_new`, raises FileExistsError if the file exists. If several processes write at the
-    same time, only one succeeds.
-    """
-    path.parent.mkdir(parents=True, exist_ok=True)
-    scratch = path.with_name(f".new-{os.urandom(8).hex()}")
-    try:
-        with create(scratch, mode) as file:
-            file.write(data)
-            file.flush()
-            sync(file.fileno())
-        scratch.chmod(mode)
-        if only_new:
-            _rename_new(scratch, path)
-        else:
-            replace(scratch, path)
-    except BaseException:
-        scratch.unlink(missing_ok=True)
-        raise
