@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from dpip.features.mirror.check.differences import differences
+from dpip.features.mirror.verify.differences import differences
 from dpip.simple.model import File, Project
 
 A, B = "a" * 64, "b" * 64

@@ -10,12 +10,12 @@ import pytest
 from tests.simple.fixture_index import wheel
 
 from dpip.cli.main import main
-from dpip.features.mirror.check import verify as scan
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.features.mirror.verification import Options, verify
+from dpip.features.mirror.verify.verification import Options, verify
 from dpip.ipfs.disk.archives import Archives as Contents
 from dpip.settings import load
 from dpip.simple.model import File, Project
+from dpip.store import scan
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.content_store import opened

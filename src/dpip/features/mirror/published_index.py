@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.files.restricted_files import PrivateFiles
-from dpip.features.mirror.check.verify import Report
 from dpip.features.published import ipfs_content, kubo, refresh_heads
 from dpip.features.published.followed import open_followed_indexes
 from dpip.features.published.indexes import Subscription, publish_changes
@@ -23,6 +22,7 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
+from dpip.store.scan import Report
 from dpip.store.stores import saved_index_url
 
 if TYPE_CHECKING:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from dataclasses import dataclass, replace
+from functools import partial
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
@@ -15,11 +17,11 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.files.provenance import ProvenanceStore
 from dpip.features.mirror import mirror
-from dpip.features.mirror.check.differences import differences
-from dpip.features.mirror.check.verify import Report, Run, Scan, archives_of, forget_run
 from dpip.features.mirror.rules.filtered_source import FilteredPages
 from dpip.features.mirror.rules.read_metadata import MetadataFilter, read_sidecars
+from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
+from dpip.features.mirror.verify.differences import differences
 from dpip.home import Home
 from dpip.ipfs.disk.store import INDEX
 from dpip.ipfs.findings import FileFinding
@@ -33,6 +35,7 @@ from dpip.store.catalog.totals import totals
 from dpip.store.content_store import open_blocks, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
+from dpip.store.scan import Report, Run, Scan, archives_of, forget_run
 from dpip.store.stores import saved_index_url
 
 if TYPE_CHECKING:
@@ -99,7 +102,14 @@ def verify(
         if options.repair:
             report.findings += _repair_block_index(settings.home)
         with opened(settings.home) as contents:
-            scan = Scan(databases, contents, run, share=options.share, repair=options.repair)
+            scan = Scan(
+                databases,
+                contents,
+                run,
+                share=options.share,
+                repair=options.repair,
+                on_discard=partial(_queue_for_sync, databases),
+            )
             if options.names:
                 scan.projects(options.names)
             else:
@@ -110,6 +120,14 @@ def verify(
             report.findings += _unlisted_archives(databases) if options.upstream else ()
             forget_run(catalog)
     return report
+
+
+def _queue_for_sync(databases: Databases, sha256: str) -> None:
+    """Have the next sync of a mirror download an archive again, though its page is unchanged."""
+    if databases.home.mirror_config.is_file():
+        catalog = databases.catalog
+        projects = sorted({file.project for file in catalog.files_with_hash(sha256)})
+        SyncQueue(catalog).add(list(map(SyncItem, projects)), time.time()).result()
 
 
 def _repair_block_index(home: Path) -> Iterator[FileFinding]:

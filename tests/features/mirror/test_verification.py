@@ -17,12 +17,12 @@ from tests.simple.attesting import GITHUB, Maker
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
-from dpip.features.mirror import verification
-from dpip.features.mirror.check import verify as scan
+from dpip.features.mirror.verify import verification
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
+from dpip.store import scan
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import opened

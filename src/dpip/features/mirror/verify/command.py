@@ -20,14 +20,15 @@ from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, print_result
-from dpip.features.mirror import published_index, verification
+from dpip.features.mirror import published_index
+from dpip.features.mirror.verify import verification
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.features.mirror.check.verify import Report
     from dpip.simple.provenance import VerificationResult
+    from dpip.store.scan import Report
 
 
 UNCHECKED = 9

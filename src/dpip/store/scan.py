@@ -13,8 +13,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.features.mirror.sync.due import SyncItem
-from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.ipfs.disk.fsck import LOST, check_archive, check_blocks
 from dpip.ipfs.errors import Unavailable
 from dpip.ipfs.findings import FileFinding
@@ -69,7 +67,7 @@ class Run:
     def __init__(
         self, catalog: Catalog, options: str | None, progress: Callable[[Report, str], object]
     ) -> None:
-        self._marks = None if options is None else SyncQueue(catalog)
+        self._marks = None if options is None else catalog
         self._progress = progress
         self._next_save = time.monotonic() + SAVE_EVERY
         self.state = Checkpoint(options or "")
@@ -102,19 +100,29 @@ def archives_of(catalog: Catalog, name: str) -> list[ArchiveRecord]:
 
 
 class Scan:
-    """Checks a home. `share` is the fraction of archives that are hashed, chosen at random."""
+    """Checks a home. `share` is the fraction of archives that are hashed, chosen at random.
+
+    `on_discard` gets the SHA-256 of each lost archive that a repair has removed.
+    """
 
     def __init__(
-        self, databases: Databases, contents: Archives, run: Run, *, share: float, repair: bool
+        self,
+        databases: Databases,
+        contents: Archives,
+        run: Run,
+        *,
+        share: float,
+        repair: bool,
+        on_discard: Callable[[str], object],
     ) -> None:
         self._catalog = databases.catalog
         self._uploads = frozenset(databases.private.listed_hashes())
-        self._is_mirror = databases.home.mirror_config.is_file()
         self._contents = contents
         self._run = run
         self._report = run.state.report
         self._share = share
         self._repair = repair
+        self._on_discard = on_discard
 
     def everything(self, block_progress: Callable[[int, int], object]) -> None:
         """Check all archives and, if all are hashed, the catalog and the blocks."""
@@ -174,9 +182,7 @@ class Scan:
         self._report.size += archive.size * deep
 
     def _discard(self, sha256: str) -> None:
-        """Remove an archive, and queue its projects for the next sync of a mirror."""
+        """Remove an archive, so that it is downloaded again."""
         self._contents.remove(sha256)
         self._catalog.drop_archive(sha256).result()
-        if self._is_mirror:
-            projects = sorted({file.project for file in self._catalog.files_with_hash(sha256)})
-            SyncQueue(self._catalog).add(list(map(SyncItem, projects)), time.time()).result()
+        self._on_discard(sha256)

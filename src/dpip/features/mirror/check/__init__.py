@@ -1,1 +1,0 @@
-"""Check a home against its index and its disk; backups."""
