@@ -25,7 +25,7 @@ from dpip.cli.commands.pip import environment_through_node
 from dpip.cli.main import main
 from dpip.client import control
 from dpip.client.ipc.relay_protocol import RELAY
-from dpip.features.mirror.published_index import IndexComparison
+from dpip.features.published.comparison import IndexComparison
 from dpip.simple.model import File
 
 pytestmark = pytest.mark.process

@@ -13,8 +13,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip import settings
 from dpip.cli import main
-from dpip.features.mirror.published_index import publish
 from dpip.features.published import ipfs_content
+from dpip.features.published.own_index import publish
 from dpip.ipfs import car
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.traverse import walk

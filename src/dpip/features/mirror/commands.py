@@ -28,10 +28,10 @@ from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.features.mirror import mirror
-from dpip.features.mirror.published_index import head_status
 from dpip.features.mirror.sync import queue
 from dpip.features.mirror.sync.sync import SyncLimits
 from dpip.features.mirror.sync_node import node_for_sync
+from dpip.features.published.own_index import head_status
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

@@ -16,7 +16,6 @@ from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.output import OutputFile
 from dpip.features.mirror.dependency_closure import closure_finder
-from dpip.features.mirror.published_index import publish_mirror
 from dpip.features.mirror.required import MirrorInputs, read_inputs
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.scope import (
@@ -28,6 +27,7 @@ from dpip.features.mirror.rules.scope import (
 from dpip.features.mirror.sync.queue import SyncQueue, coverage
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.features.published.kubo import KuboUnavailable
+from dpip.features.published.own_index import publish_mirror
 from dpip.home import Home, prepare
 from dpip.store.databases import Databases
 

@@ -20,8 +20,8 @@ from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, print_result
-from dpip.features.mirror import published_index
 from dpip.features.mirror.verify import verification
+from dpip.features.published import comparison
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ def run(args: argparse.Namespace) -> int:
             )
         else:
             report = compared = asyncio.run(
-                published_index.compare(
+                comparison.compare(
                     config,
                     args.index,
                     options.names,

@@ -33,13 +33,13 @@ from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary, terminal_of
 from dpip.client import control
 from dpip.client.ipc.process import read_record
-from dpip.features.mirror.published_index import publish
 from dpip.features.published import kubo, reading
 from dpip.features.published import refresh_heads as refresh
 from dpip.features.published.commands.index import snapshot
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.ipfs_content import keys
 from dpip.features.published.keep import release
+from dpip.features.published.own_index import publish
 from dpip.features.published.refresh_heads import with_key
 from dpip.home import Home, check_format, prepare
 from dpip.ipfs.names import ipns
