@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import dpip
 from dpip import settings
 from dpip.base.errors import DpipError
-from dpip.cli.command_names import COMMANDS
+from dpip.cli.command_table import COMMANDS
 from dpip.resolver.formats.lockfile import JSON_FIELDS
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from tests.programs import ROOT
 
 from dpip.cli import main
 from dpip.cli.arguments import subcommands
-from dpip.cli.command_names import OTHER_NAMES
+from dpip.cli.command_table import OTHER_NAMES
 from dpip.cli.command_tree import all_parsers, hint_for
 from dpip.cli.commands import pip
 

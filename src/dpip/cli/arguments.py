@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.cli.command_names import COMMANDS
+from dpip.cli.command_table import COMMANDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -13,7 +13,7 @@ import os
 from typing import TYPE_CHECKING
 
 from dpip.cli.arguments import Parser, subcommands, subparsers, suggestion
-from dpip.cli.command_names import COMMANDS, OTHER_NAMES, RAW_COMMANDS
+from dpip.cli.command_table import COMMANDS, OTHER_NAMES, RAW_COMMANDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -4,7 +4,7 @@
 answered before (`command_cache.py`). So this module imports only cheap parts of the standard
 library, not even `typing`, and a command's module only when it is used.
 
-dpip's commands are in `command_names.py`. pip's commands, such as `dpip install flask`, are passed
+dpip's commands are in `command_table.py`. pip's commands, such as `dpip install flask`, are passed
 to the environment's own pip.
 """
 
@@ -16,7 +16,7 @@ import sys
 
 from dpip import __version__
 from dpip.base.system.streams import use_utf8
-from dpip.cli.command_names import COMMANDS, RAW_COMMANDS
+from dpip.cli.command_table import COMMANDS, RAW_COMMANDS, print_cached_result
 from dpip.cli.streams import guarded
 
 TYPE_CHECKING = False
@@ -140,11 +140,8 @@ def _dispatch(argv: list[str]) -> int:
     if argv[0] in {"-V", "--version"}:
         sys.stdout.write(f"dpip {__version__}\n")
         return 0
-    if argv[0] == "resolve":
-        from dpip.features.resolve import command_cache
-
-        if command_cache.print_cached(argv[1:]):
-            return 0
+    if print_cached_result(argv):
+        return 0
     if argv[0] not in COMMANDS or _is_for_pip(argv):
         from dpip.cli.commands import pip
 

@@ -30,8 +30,6 @@ from dpip.cache.pages.clients import ConfiguredClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.writes import PageWrites
 from dpip.client.target_environment import pip_command
-from dpip.features.mirror.mirrored_pages import MirroredPages
-from dpip.features.mirror.rules.read_metadata import read_sidecars
 from dpip.home import disk_errors
 from dpip.simple.filenames import release_of
 from dpip.simple.page import PageRequest
@@ -42,8 +40,9 @@ from dpip.store.content_store import ipfs_errors
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Container, Iterable, Iterator
+    from collections.abc import Callable, Collection, Container, Iterable, Iterator
 
+    from dpip.cache.protocols import PageFetcher
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.ipfs.disk.archives import Archives as Contents
@@ -54,6 +53,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
     ListedFile = FileRecord | CandidateFile
+    FilterUpstream = Callable[[ConfiguredIndex, Path, Catalog], PageFetcher]
 
 ORIGIN = "pip-cache"
 BODIES = "http-v2/**/*.body"
@@ -98,18 +98,22 @@ def pip_cache() -> Path | None:
         return None
 
 
-def learn_pages(settings: Settings, names: Iterable[str]) -> None:
-    """Fetch the missing pages of projects whose source is upstream. Errors are ignored."""
+def learn_pages(settings: Settings, names: Iterable[str], filtered: FilterUpstream) -> None:
+    """Fetch the missing pages of projects whose source is upstream. Errors are ignored.
+
+    They are stored, and the node will serve them. So `filtered` applies the rules of the home to
+    upstream, as the node would have.
+    """
     if not settings.offline:
-        asyncio.run(_learn_pages(settings, names))
+        asyncio.run(_learn_pages(settings, names, filtered))
 
 
-async def _learn_pages(settings: Settings, names: Iterable[str]) -> None:
+async def _learn_pages(settings: Settings, names: Iterable[str], filtered: FilterUpstream) -> None:
     upstream = ConfiguredIndex(settings)
     async with contextlib.aclosing(upstream):
         with Databases(settings.home) as databases:
             catalog, routes = databases.catalog, databases.routes()
-            source = MirroredPages(upstream, settings.home, catalog, read_sidecars(upstream))
+            source = filtered(upstream, settings.home, catalog)
             client = ConfiguredClient(upstream, source, FreshnessPolicy())
             pages = PageCache(catalog, client, PageWrites(), settings.timeouts)
 

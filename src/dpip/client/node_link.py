@@ -11,7 +11,6 @@ from dpip.client import control
 from dpip.client.ipc.admin import Admin, connect
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import read_record
-from dpip.features.team.status import ensure_current
 from dpip.settings import SELECT_PACKAGES, comparable
 
 if TYPE_CHECKING:
@@ -23,16 +22,18 @@ if TYPE_CHECKING:
 
 
 class NodeLink:
-    """Connects to a node that has the settings of this command, and starts one if necessary.
+    """Connects to `node`, which has the settings of this command, and restarts it if it ends.
 
     `may_go_without` returns whether tools may ask their hosts themselves if that fails with an
-    error; with `index_url` or `offline` they never do. Raises the errors of `ensure_current`.
+    error; with `index_url` or `offline` they never do. Raises the errors of `Admin`.
     """
 
-    def __init__(self, settings: Settings, may_go_without: Callable[[DpipError], bool]) -> None:
+    def __init__(
+        self, settings: Settings, node: RunningNode, may_go_without: Callable[[DpipError], bool]
+    ) -> None:
         self._settings = settings
         self._may_go_without = may_go_without
-        self.node = ensure_current(settings)
+        self.node = node
         self.token = Owner(settings.home).token()
         self.on_restart: Callable[[], None] = lambda: None
         """Tells a new node what the former one was told."""

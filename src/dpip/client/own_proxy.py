@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
+    from dpip.client.ipc.process import RunningNode
     from dpip.client.proxy import Origin
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
@@ -43,12 +44,12 @@ _CERTIFICATE_HOST = "localhost"
 
 
 class HomeNode:
-    """The node of a home, which is started if necessary. Raises the errors of `NodeLink`."""
+    """The running node of a home. Raises the errors of `NodeLink`."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, node: RunningNode) -> None:
         self.settings = settings
         # A command that has begun with the node's answers must not end with others.
-        self.link = NodeLink(settings, may_go_without=lambda _error: False)
+        self.link = NodeLink(settings, node, may_go_without=lambda _error: False)
         self.url = self.link.node.url
         self.index_url = f"{self.url}/simple/"
         """The node's own index."""

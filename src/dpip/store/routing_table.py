@@ -11,14 +11,12 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.home import Home
-from dpip.settings import parse_duration
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
 
-    from dpip.settings import Settings
     from dpip.store.state import State
 
 
@@ -77,20 +75,3 @@ def has_rules(home: Path) -> bool:
     Package tools must not bypass the node then. Raises the errors of `State`.
     """
     return Home(home).mirror_config.is_file() or routes_at(home).sources != {DEFAULT_SOURCE}
-
-
-def is_guarded(settings: Settings) -> bool:
-    """Return whether a home has a cooldown, OSV feeds, blocks or a team; they need a node."""
-    if parse_duration(settings.cooldown) or settings.osv_feeds or settings.team:
-        return True
-    if not Home(settings.home).has_state():
-        return False
-    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
-
-    with closing(State(settings.home)) as state:
-        if not state.has_rulings():
-            return False
-        from dpip.features.guard.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
-
-        with closing(GuardPolicy(settings, state)) as policy:
-            return policy.has_rules

@@ -16,6 +16,7 @@ from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
 from dpip.base.http.addresses import parse_networks
 from dpip.base.output import OutputFile
+from dpip.cli import command_table
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
@@ -28,9 +29,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MASK = "****"
-_CHECKED_BY_NODE = frozenset(
-    {"name", "public_url", "first_contact", "peer_networks", "trusted_nodes"}
-)
 _URL_CREDENTIALS = re.compile(r"//([^/?#]*)@")
 
 
@@ -125,15 +123,8 @@ def _checked(home: Path, name: str, text: str) -> Any:
         raise UsageError(f"setting {name}: {text!r} is too large")
     if name in {"private_readers", "trusted_proxies"}:
         parse_networks(value, name)
-    elif name == "followed_indexes":
-        from dpip.features.published.indexes import Subscription  # noqa: PLC0415 - slow
-
-        for each in value:
-            Subscription.parse(each)
-    elif name in _CHECKED_BY_NODE:
-        from dpip.features.peers.configuration import check_settings  # noqa: PLC0415 - slow
-
-        check_settings(settings.Settings(home=home, **{name: value}))
+    for check in command_table.setting_checks(name):
+        check(settings.Settings(home=home, **{name: value}))
     return value
 
 

@@ -7,26 +7,24 @@ import json
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import NotRunning, PortTaken
 from dpip.base.http.pip_config import PipMissing, environment_python, pip_indexes, user_environment
 from dpip.base.system.places import PYTHON
+from dpip.cli import command_table
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.setup import SetupRecord, require_port
 from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
 from dpip.client import control, service
 from dpip.client.doctor import find_bypasses, names_index
-from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.process import read_record
 from dpip.client.project_indexes import uv_documents
 from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.client.tool_settings import names_proxy
-from dpip.features.prefetch.readiness import OfflineStatus, summary
-from dpip.features.team.status import team_lines
 from dpip.home import check_format
 from dpip.resolver.project.files import ProjectFiles
 
@@ -55,7 +53,7 @@ def run(args: argparse.Namespace) -> int:
     is_active = os.environ.get("VIRTUAL_ENV")
     environment = None if is_active else project_environment(Path.cwd(), os.environ)
     python = environment.joinpath(*PYTHON) if environment else environment_python()
-    team = _team(config)
+    of_home = [examine(config) for examine in command_table.doctor_of_home()]
     node_url, upstream, problem = _node(config)
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
@@ -73,22 +71,22 @@ def run(args: argparse.Namespace) -> int:
         tools = _unless_port_taken(tools, dataclasses.replace(config, port=record.port))
     if node_url is None or urlsplit(node_url).port != urlsplit(used).port:
         tools = _not_reaching(tools, f"it is set up, but the node does not answer at {used}")
-    offline = summary(Path(), config)
+    of_folder = [examine(config) for examine in command_table.doctor_of_folder()]
     failed = any(finding.bypasses for finding in findings) or any(
         not tool.uses_node for tool in tools if tool.tool in set_up
     )
-    failed = failed or bool(team and team["problem"]) or bool(problem)
+    failed = failed or bool(problem) or any(each.failed for each in (*of_home, *of_folder))
     if args.json:
         report = {
             "node": node_url,
             "node_problem": problem,
-            "team": team,
+            **{key: value for each in of_home for key, value in each.facts.items()},
             "python": str(python),
             "home": str(config.home),
             "default_index": list(settings.default_index()),
             "tools": [dataclasses.asdict(tool) for tool in tools],
             "findings": [dataclasses.asdict(finding) for finding in findings],
-            "offline": offline,
+            **{key: value for each in of_folder for key, value in each.facts.items()},
         }
         sys.stdout.write(json.dumps(report) + "\n")
         return int(failed)
@@ -101,8 +99,9 @@ def run(args: argparse.Namespace) -> int:
         lines.append(f"note:    {advice}")
     shipped = ", ".join(settings.default_index())
     lines.append(f"default index: {shipped or 'none is shipped with this build'}")
-    lines += team_lines(team) if team else ()
-    lines += [*_plain(tools), *_through_dpip(findings), *_offline(offline)]
+    lines += [line for each in of_home for line in each.lines]
+    lines += [*_plain(tools), *_through_dpip(findings)]
+    lines += [line for each in of_folder for line in each.lines]
     # Files of a repository could otherwise rewrite the terminal.
     print_result(None, *map(printable_lines, lines), as_json=False, is_prose=True)
     return int(failed)
@@ -124,13 +123,6 @@ def _not_reaching(tools: list[PlainTool], reason: str) -> list[PlainTool]:
     ]
 
 
-def _team(config: settings.Settings) -> Any:
-    """Return the state of the team, after asking its node; None if the home has no team."""
-    if not config.team:
-        return None
-    return Admin(config.home, control.ensure_running(config)).get("team")
-
-
 def _plain(tools: Iterable[PlainTool]) -> Iterator[str]:
     """Yield which tools use the node when they are run without dpip."""
     for tool in tools:
@@ -146,19 +138,6 @@ def _through_dpip(findings: Sequence[Finding]) -> Iterator[str]:
         yield f"{mark}: {finding.where}: {finding.what}\n    {finding.effect}"
     if not any(finding.bypasses for finding in findings):
         yield "nothing bypasses the node"
-
-
-def _offline(statuses: dict[str, OfflineStatus]) -> Iterator[str]:
-    """Yield which projects in this folder install offline."""
-    others = {
-        project: each for project, each in statuses.items() if each is not OfflineStatus.READY
-    }
-    if statuses:
-        folders = {Path(project).parent for project in statuses}
-        ready = folders - {Path(project).parent for project in others}
-        yield f"{len(ready)} of {len(folders)} projects in this folder install offline"
-    for project, status in others.items():
-        yield f"    {project}: {status}, see `dpip prefetch --check`"
 
 
 def _node(config: settings.Settings) -> tuple[str | None, str, str]:

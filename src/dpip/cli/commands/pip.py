@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, PortTaken, UsageError
 from dpip.base.safe_path import with_safe_path
+from dpip.cli import command_table
 from dpip.home import Home
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from dpip.client.node_link import NodeLink
     from dpip.client.proxy_report import ProxyReport
     from dpip.client.tool_settings import ToolSettings
     from dpip.settings import Settings
@@ -194,12 +194,9 @@ def _is_pip(command: Sequence[str]) -> bool:
 
 def _has_rules(loaded: Settings) -> bool:
     """Return whether tools must not bypass the node of a home."""
-    from dpip.features.published.indexes import ONLY
-    from dpip.store.routing_table import has_rules, is_guarded
+    from dpip.store.routing_table import has_rules
 
-    # An open index only adds to upstream, and a release of dpip may follow one by default.
-    has_closed_index = any(text.startswith(ONLY) for text in loaded.followed_indexes)
-    return has_closed_index or has_rules(loaded.home) or is_guarded(loaded)
+    return has_rules(loaded.home) or any(check(loaded) for check in command_table.rule_checks())
 
 
 @contextlib.contextmanager
@@ -216,6 +213,7 @@ def environment_through_node(
     """
     from dpip import settings
     from dpip.base.http.urls import index_root
+    from dpip.cli.additions import ToolRun
     from dpip.client import control
     from dpip.client.environment import as_activated, through_node, with_file_hosts
     from dpip.client.ipc.relay_protocol import plan_headers
@@ -230,7 +228,10 @@ def environment_through_node(
     try:
         connections = tool_settings(command, Path.cwd(), own)
         _check_bypasses(command, own, connections, loaded)
-        link = NodeLink(loaded, partial(_may_go_without_node, loaded))
+        running = control.ensure_running(loaded)
+        for check in command_table.node_checks():
+            check(loaded, running)
+        link = NodeLink(loaded, running, partial(_may_go_without_node, loaded))
         url = link.node.url
         named = extra_indexes(command, Path.cwd(), own, ())
         found = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
@@ -261,13 +262,12 @@ def environment_through_node(
         # Only the node keeps private names from such an index.
         or (found["has_routes"] and index.for_all_names)
     ]
-    if direct := {index.url for index in named} - {index.url for index in extra}:
-        _warn_unguarded(loaded, sorted(direct))
-    if found["has_rules"]:
-        _clean_uv_cache(command, loaded.home, link, has_routes=found["has_routes"])
-    with (
-        _guarded(command, loaded, link),
-        through_node(
+    direct = {index.url for index in named} - {index.url for index in extra}
+    run = ToolRun(command, loaded, link, found["has_routes"], found["has_rules"], direct)
+    with contextlib.ExitStack() as stack:
+        for step in command_table.steps_around_tool():
+            stack.enter_context(step(run))
+        proxy = through_node(
             node,
             found["origins"],
             Home(loaded.home.absolute()).tools,
@@ -280,8 +280,8 @@ def environment_through_node(
             extra=with_file_hosts(extra, found["file_origins"]),
             uncached=[*direct, *find_links(command, Path.cwd(), own)],
             exempt=direct if is_guarded or found["has_routes"] else None,
-        ) as environ,
-    ):
+        )
+        environ = stack.enter_context(proxy)
         tool = Path(command[0]).stem
         environ.update(_variables_for_locks(command, url, found["urls"][0], own) | environ)
         if tool == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
@@ -305,104 +305,3 @@ def _variables_for_locks(
         if is_lock and without_setup(node_url, upstream, environ)
         else {}
     )
-
-
-def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
-    """Warn that tools reach these indexes directly, if the home has a cooldown or blocks."""
-    from dpip.store.routing_table import is_guarded
-
-    if is_guarded(loaded):
-        sys.stderr.write(
-            f"dpip: warning: cooldown and blocks do not apply to {', '.join(urls)}:"
-            " cache_extra_indexes is off\n"
-        )
-
-
-def _clean_uv_cache(
-    command: Sequence[str], home: Path, link: NodeLink, *, has_routes: bool
-) -> None:
-    """Remove blocked releases, and public pages of private names, if the command may start uv."""
-    from dpip.base.system.programs import find_program
-    from dpip.client.command_files import option_values
-    from dpip.client.ipc.admin import Admin
-    from dpip.client.tool_settings import may_start_uv
-    from dpip.features.guard.uv_cache import UvCache
-    from dpip.simple.routing import DEFAULT_SOURCE
-    from dpip.store.routing_table import routes_at
-
-    program = Path(command[0])
-    uv = find_program(program.with_stem("uv") if program.stem in {"uv", "uvx"} else "uv")
-    if uv is None or not may_start_uv(command):
-        return
-    admin, names = Admin(home, link.node), set[str]()
-    with contextlib.suppress(OSError):
-        has_blocks = admin.get("has_blocks")
-        if not has_routes and not has_blocks:
-            return
-        cache = UvCache(
-            uv, [f"--cache-dir={each}" for each in option_values(command, "--cache-dir")][:1]
-        )
-        if has_routes:
-            routes = routes_at(home)
-            names |= cache.public_pages(lambda name: routes.source_of(name) != DEFAULT_SOURCE)
-        if has_blocks:
-            names.update(admin.post("blocked_among", releases=sorted(cache.releases())))
-        cache.remove(names)
-
-
-def _described(warnings: Sequence[Mapping[str, str]]) -> Iterator[str]:
-    """Yield the lines for the node's warnings about the files that it has served."""
-    unknown = [each for each in warnings if each["kind"] == "age-unknown"]
-    for message in dict.fromkeys(each["message"] for each in warnings if each not in unknown):
-        yield f"a locked file was served, but {message}"
-    if names := ", ".join(dict.fromkeys(each["project"] for each in unknown)):
-        yield f"age unknown, so the cooldown did not apply: {names}; the index has no upload times"
-
-
-@contextlib.contextmanager
-def _guarded(command: Sequence[str], loaded: Settings, link: NodeLink) -> Iterator[None]:
-    """Let a command have its locked files in spite of a cooldown, and print the node's warnings.
-
-    Raises PackageBlocked if the command has installed a blocked release without the node.
-    """
-    from dpip.client import control
-    from dpip.client.command_files import hashes_in_locks
-    from dpip.features.guard import environments
-
-    home = loaded.home
-    since, blocked, pid = time.time(), None, os.getpid()
-
-    def allow(locked: Iterable[str]) -> None:
-        control.admin(home).post("set_locked_hashes", pid=pid, hashes=list(locked))
-
-    may_have_cooldown = loaded.cooldown or loaded.team
-    if hashes := may_have_cooldown and hashes_in_locks(command, Path.cwd(), os.environ):
-        link.on_restart = partial(allow, hashes)
-        allow(hashes)
-    try:
-        yield
-    finally:
-        if hashes:
-            with contextlib.suppress(DpipError):
-                allow(())
-    used = environments.used_environments(command, os.environ)
-    folders = environments.remember_environments(home, used)
-    with contextlib.suppress(DpipError):
-        # The node may have been restarted.
-        admin = control.admin(home)
-        found = admin.get("warnings", since=since)
-        sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(found["warnings"]))
-        # Tools also install from their own caches, without asking the node.
-        for folder in sorted(folders) if found["has_rules"] else ():
-            for notice in admin.get("blocked_in", folder=folder):
-                sys.stderr.write(f"dpip: warning: installed in {folder}: {notice['message']}\n")
-                is_new = notice["project"] in environments.installed_since(folder, since)
-                if is_new and not notice["filename"]:
-                    blocked = notice["project"]
-    if blocked:
-        from dpip.features.guard.rules import PackageBlocked
-
-        raise PackageBlocked(
-            f"a blocked release of {blocked} was installed, probably from the tool's own cache",
-            hint=f"uninstall it and clear that cache, as with `uv cache clean {blocked}`",
-        )

@@ -1,4 +1,7 @@
-"""`dpip status`: the address and health of the node."""
+"""`dpip status`: the address and health of the node.
+
+Features add facts and lines of their own, see `cli/command_table.py`.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +10,16 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError
-from dpip.base.units import counted, format_days, format_size
+from dpip.base.units import format_size
+from dpip.cli import command_table
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
 from dpip.client.ipc.process import read_record
-from dpip.features.team.status import team_lines
 
 if TYPE_CHECKING:
     import argparse
 
-MAX_ALARMS = 10
 _STYLES = {"ok": "green"}
 
 
@@ -42,29 +44,29 @@ def run(args: argparse.Namespace) -> int:
         problem = {"part": "node", "message": message, "hint": hint}
         facts |= {"status": "outdated", "problems": [problem, *facts.get("problems", ())]}
     with contextlib.suppress(DpipError):
-        facts["team"] = control.admin(home).get("team")
-        facts |= control.admin(home).get("guard_status")
+        for ask in command_table.status_questions():
+            facts |= ask(control.admin(home))
         facts["store"] = control.admin(home).get("store")
-    seeks_peers = loaded.lan or loaded.cluster or loaded.first_contact
-    lines = _described(facts, is_alone=not (seeks_peers or facts.get("peers")))
+    lines = _described(facts, loaded)
     table = Table.of_fields(lines, {facts["status"]: _STYLES.get(facts["status"], "bold yellow")})
     print_result(facts, *lines, as_json=args.json, table=table)
     return 0
 
 
-def _described(facts: dict[str, Any], *, is_alone: bool) -> list[str]:
+def _described(facts: dict[str, Any], loaded: settings.Settings) -> list[str]:
     """Return what needs attention, then what the node does, then where it is."""
     lines = [f"status: {facts['status']}"]
     for problem in facts.get("problems", ()):
         lines.append(f"  {problem['part']}: {problem['message']} {problem.get('detail', '')}")
         lines.append(f"    hint: {problem['hint']}")
-    lines += _guard_lines(facts)
-    if facts.get("team"):
-        lines += team_lines(facts["team"])
+    for describe_rules in command_table.status_of_rules():
+        lines += describe_rules(facts)
     if facts.get("readers_only"):
         lines.append("sharing: only with readers; `dpip config set share_upstream on` lifts that")
     savings = facts.get("savings")
-    if savings and (facts.get("team") or facts.get("files_from_peers") or not is_alone):
+    if savings and (
+        facts.get("team") or facts.get("files_from_peers") or not is_alone(facts, loaded)
+    ):
         lines.append(f"savings: {savings['text']}")
     elif savings and savings["saved_bytes"]:
         saved = format_size(savings["saved_bytes"])
@@ -73,31 +75,18 @@ def _described(facts: dict[str, Any], *, is_alone: bool) -> list[str]:
         lines += _store_lines(facts["store"])
     if facts.get("offline"):
         lines.append("offline: only what is stored is served")
-    lines += _peer_lines(facts, is_alone=is_alone)
+    for describe_transfers in command_table.status_of_transfers():
+        lines += describe_transfers(facts, loaded)
     lines += [f"{key}: {facts[key]}" for key in ("url", "upstream", "home") if facts.get(key)]
     name = f"{facts['name']}, " if facts.get("name", "dpip") != "dpip" else ""
     lines.append(f"node: {name}version {facts.get('version', 'unknown')}, process {facts['pid']}")
     return [line.rstrip() for line in lines]
 
 
-def _peer_lines(facts: dict[str, Any], *, is_alone: bool) -> list[str]:
-    lines = []
-    if not is_alone:
-        lines.append(f"peers: {facts.get('peers', 0)}")
-        if failing := facts.get("peers_failing"):
-            lines[-1] += f" ({failing} failing; see `dpip peers`)"
-    for what, kind, received in (
-        ("from peers", "peers", "peer_bytes_received"),
-        ("from deltas", "deltas", "delta_bytes_received"),
-    ):
-        if files := facts.get(f"files_from_{kind}"):
-            size, came = (
-                format_size(facts.get(key, 0)) for key in (f"bytes_from_{kind}", received)
-            )
-            lines.append(f"{what}: {counted(files, 'file')}, {size} ({came} transferred)")
-    if wasted := facts.get("bytes_wasted"):
-        lines.append(f"wasted: {format_size(wasted)} from peers were not used")
-    return lines
+def is_alone(facts: dict[str, Any], loaded: settings.Settings) -> bool:
+    """Return whether a node has no peers, and looks for none."""
+    seeks_peers = loaded.lan or loaded.cluster or loaded.first_contact
+    return not (seeks_peers or facts.get("peers"))
 
 
 def _store_lines(store: dict[str, int]) -> list[str]:
@@ -111,16 +100,4 @@ def _store_lines(store: dict[str, int]) -> list[str]:
             f"  {protected} are never removed, so other packages are kept only for minutes",
             "    hint: they are prefetched, pinned, uploaded or mirrored; raise store_size",
         ]
-    return lines
-
-
-def _guard_lines(facts: dict[str, Any]) -> list[str]:
-    lines = []
-    if alarms := facts.get("alarms"):
-        lines.append(f"alarms: {len(alarms):,} (see `dpip rules explain NAME`; --json lists all)")
-        lines += [f"  {alarm['kind']}: {alarm['message']}" for alarm in alarms[:MAX_ALARMS]]
-    if blocks := facts.get("blocks"):
-        lines.append(f"blocks: {blocks:,} (see `dpip rules`)")
-    if cooldown := facts.get("cooldown"):
-        lines.append(f"cooldown: {format_days(cooldown)}")
     return lines

@@ -36,6 +36,7 @@ from dpip.features.prefetch.stored_packages import (
     extra_indexes_of,
     stored_packages,
 )
+from dpip.features.team.status import ensure_current
 from dpip.resolver.fetch.cache import ResolveCache
 from dpip.resolver.fetcher import in_parallel
 from dpip.resolver.formats.read_locks import LockedPackage
@@ -501,7 +502,7 @@ def prefetch(
     Without `cache_extra_indexes`, everything is looked up on upstream. `keep` gets the plan of each
     task before its files are downloaded. For `reading` and `loading`, see `PrefetchClient`.
     """
-    node = HomeNode(settings)
+    node = HomeNode(settings, ensure_current(settings))
     upstream, known = index_root(node.upstream_url), node.answers_for()
 
     def is_relayed(url: str) -> bool:

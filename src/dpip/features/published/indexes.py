@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.names import ipns
     from dpip.ipfs.names.keys import PrivateKey
     from dpip.ipfs.names.records import RecordStore
+    from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
 
 ONLY = "only:"
@@ -149,6 +150,21 @@ class Subscription:
 def ipns_names(subscriptions: Iterable[str]) -> list[str]:
     """Return the IPNS names in written subscriptions. Raises UsageError."""
     return [one.name for one in map(Subscription.parse, subscriptions) if one.name]
+
+
+def check_followed_indexes(settings: Settings) -> None:
+    """Raise UsageError if the setting `followed_indexes` is invalid."""
+    for text in settings.followed_indexes:
+        Subscription.parse(text)
+
+
+def has_closed_index(settings: Settings) -> bool:
+    """Return whether a home follows an index that is the only source of its projects.
+
+    A tool that bypassed the node would ask upstream for them. An open index is no such rule: it
+    only adds to upstream, and a release of dpip may follow one by default.
+    """
+    return any(text.startswith(ONLY) for text in settings.followed_indexes)
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,6 +26,7 @@ from dpip.base.http.urls import index_root, without_credentials
 from dpip.client.ipc.owner import Owner, readable_url
 from dpip.client.ipc.process import read_record
 from dpip.client.target_environment import target_python
+from dpip.features.guard.in_force import is_guarded
 from dpip.home import Home
 from dpip.resolver.fetch.find_links import local_path
 from dpip.resolver.fetch.project_pages import ProxyKind
@@ -376,9 +377,10 @@ def _optional_node(
     if not (is_needed or (for_store and Home(loaded.home).catalog.is_file())):
         return None
     from dpip.client.own_proxy import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
+    from dpip.features.team.status import ensure_current  # noqa: PLC0415 - the same
 
     try:
-        return HomeNode(loaded)
+        return HomeNode(loaded, ensure_current(loaded))
     except DpipError as error:
         if is_needed:
             raise
@@ -395,7 +397,7 @@ def _withholds_files(loaded: Settings) -> bool:
     """Return whether a home has a cooldown, blocks, followed indexes or a mirror's rules."""
     return (
         bool(loaded.followed_indexes)
-        or routing_table.is_guarded(loaded)
+        or is_guarded(loaded)
         or Home(loaded.home).mirror_config.is_file()
     )
 

@@ -1,4 +1,8 @@
-"""What commands say about the team of a home."""
+"""What commands say about the team of a home.
+
+The facts are one dictionary, which the member's node makes from `Membership.describe`. The
+commands `status` and `doctor` print all of it with `--json`, and else the lines of `team_lines`.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
+from dpip.cli.additions import DoctorReport
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
 
@@ -30,19 +35,47 @@ class NoTeamRules(DpipError):
 def ensure_current(settings: Settings) -> RunningNode:
     """Return the node as `control.ensure_running` does; on a member, after it has asked for rules.
 
-    Warns if they cannot be had. Raises NoTeamRules, and the errors of `ensure_running`.
+    Raises the errors of `ensure_running` and `require_rules`.
     """
     node = control.ensure_running(settings)
+    require_rules(settings, node)
+    return node
+
+
+def require_rules(settings: Settings, node: RunningNode) -> None:
+    """Have the node of a member ask for the team's rules, and warn if they cannot be had.
+
+    Raises NoTeamRules if it has never received any.
+    """
     team = Admin(settings.home, node).get("team") if settings.team else None
     if team is None or (problem := team["problem"]) is None:
-        return node
+        return
     if team["age"] is None:
         message = f"the rules of the team are not known yet: {problem['message']}"
         raise NoTeamRules(message, hint=problem["hint"])
     # To be away is normal.
     if problem["error"] != "team-unreachable" or team["age"] > OLD_RULES:
         sys.stderr.write(f"dpip: warning: {problem['message']}; {rules_age(team)}\n")
-    return node
+
+
+def team_facts(admin: Admin) -> dict[str, Any]:
+    """Ask a node about its team, for `dpip status`. `team` is None if it has none."""
+    return {"team": admin.get("team")}
+
+
+def status_lines(facts: dict[str, Any]) -> list[str]:
+    """Return the lines of `dpip status` about the team."""
+    return team_lines(facts["team"]) if facts.get("team") else []
+
+
+def examine_team(settings: Settings) -> DoctorReport:
+    """Return the state of the team for `dpip doctor`. Starts the node, which asks the team's."""
+    team = None
+    if settings.team:
+        team = Admin(settings.home, control.ensure_running(settings)).get("team")
+    if not team:
+        return DoctorReport({"team": None}, [])
+    return DoctorReport({"team": team}, team_lines(team), failed=bool(team["problem"]))
 
 
 def team_lines(team: dict[str, Any]) -> list[str]:

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import NotRunning
 from dpip.base.units import counted, format_size
+from dpip.cli import command_table
 from dpip.cli.arguments import add_home, add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
-from dpip.features.published import kubo
 from dpip.home import check_format
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import PIN
@@ -112,7 +112,8 @@ def _collect(args: argparse.Namespace) -> int:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
         answer["size"] = size_limit.store_size(archives)
     if not args.dry_run:
-        kubo.update_daemon(config, "garbage is collected in this home")
+        for notify in command_table.after_store_change():
+            notify(config, "garbage is collected in this home")
     print_result(
         answer, *_lines(done, over, answer["size"], dry_run=args.dry_run), as_json=args.json
     )

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted
+from dpip.cli import command_table
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import installed_archives
 from dpip.client.installed_archives import matching_archives
-from dpip.features.published import kubo, reading
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.archives import PIN
 from dpip.ipfs.disk.pins import Pins
@@ -83,7 +83,8 @@ def run(args: argparse.Namespace) -> int:
         noun = "file" if all(map(archives.published_as, roots)) else "CID"
     word = "pinned" if is_add else "unpinned"
     result = f"{word} {counted(changed, noun)}" if changed else f"nothing was {word}"
-    kubo.update_daemon(loaded, f"{result} in this home")
+    for notify in command_table.after_store_change():
+        notify(loaded, f"{result} in this home")
     answer = {word: [str(root) for root in roots]}
     if found is not None:
         answer |= {"taken": found.taken, "missing": found.missing}
@@ -119,11 +120,7 @@ def _roots(loaded: Settings, archives: Archives, what: str, fetch: bool, /) -> l
     if archive is not None:
         return [archive.root]
     if _is_address(what):
-        if not fetch:
-            with reading.opened(loaded, what) as store:
-                return [reading.resolve(loaded, store, what)]
-        with Progress("fetching", unit="B") as progress:
-            return [reading.fetch(loaded, archives, what, progress.show)]
+        return [command_table.root_at_address(loaded, archives, what, fetch=fetch)]
     if roots := matching_archives(loaded.home, archives, what):
         return roots
     hint = "to store a package, download it with `dpip download`" if fetch else None
@@ -140,7 +137,8 @@ def _is_address(what: str) -> bool:
 def _installed(loaded: Settings, archives: Archives) -> InstalledArchives:
     """Find the archives of all installed packages, in the store or in pip's cache."""
     wanted, cache = installed_archives.installed(), installed_archives.pip_cache()
-    installed_archives.learn_pages(loaded, (name for name, _ in wanted))
+    names = [name for name, _ in wanted]
+    installed_archives.learn_pages(loaded, names, command_table.filtered_upstream)
     found = installed_archives.archives_of(loaded.home, archives, wanted, cache)
     for filename in found.taken:
         sys.stderr.write(f"Imported from pip's cache: {filename}\n")

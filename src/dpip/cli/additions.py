@@ -1,0 +1,35 @@
+"""What the commands of the core exchange with the features in `command_table.py`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from dpip.client.node_link import NodeLink
+    from dpip.settings import Settings
+
+
+class ToolRun(NamedTuple):
+    """A package tool that is about to run through the node."""
+
+    command: Sequence[str]
+    settings: Settings
+    link: NodeLink
+    has_routes: bool
+    """Whether the node takes some names from another source than upstream, as private packages."""
+    has_rules: bool
+    """Whether the node has routes or any other rules."""
+    direct_indexes: Collection[str]
+    """The URLs of the extra indexes that the tool will reach without the node."""
+
+
+class DoctorReport(NamedTuple):
+    """What a feature has found for `dpip doctor`."""
+
+    facts: dict[str, Any]
+    """Added to the output of `--json`."""
+    lines: list[str]
+    failed: bool = False
+    """Whether the command exits with 1."""

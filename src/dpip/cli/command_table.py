@@ -1,0 +1,237 @@
+"""The table of commands, and of what features add to the commands of the core.
+
+This is the only module of the command line that names features, as `compose.py` is for the node.
+
+Every command line imports it, `dpip --version` too. So it imports nothing at the top, not even
+`typing`: a command is the name of its module, and each list is in a function that imports its items
+when a command asks for them.
+"""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from contextlib import AbstractContextManager
+    from pathlib import Path
+    from typing import Any
+
+    from dpip.cache.configured import ConfiguredIndex
+    from dpip.cache.protocols import PageFetcher
+    from dpip.cli.additions import DoctorReport, ToolRun
+    from dpip.client.ipc.admin import Admin
+    from dpip.client.ipc.process import RunningNode
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.settings import Settings
+    from dpip.store.catalog.catalog import Catalog
+
+COMMANDS: dict[str, tuple[str, str]] = {
+    "run": ("cli.commands.run", "Run uv, pdm or another tool through the node"),
+    "resolve": ("features.resolve.commands", "Resolve requirements and write a lock file"),
+    "prefetch": ("features.prefetch.commands", "Fetch what projects need to be installed offline"),
+    "pack": ("features.pack.commands", "Create an executable file from an application"),
+    "setup": ("cli.commands.setup", "Make plain pip and uv use the node from now on"),
+    "doctor": ("cli.commands.doctor", "Check whether installs go through the node"),
+    "status": ("cli.commands.status", "Show the status of the node"),
+    "node": (
+        "cli.commands.node.process",
+        "Start, stop or back up the node; show its log or its web page",
+    ),
+    "node open": ("features.web.commands", "Open the node's web page in a browser"),
+    "node service": ("cli.commands.node.service", "Start the node at login"),
+    "config": ("cli.commands.config", "Show and change settings"),
+    "peers": ("features.peers.commands", "List, add and remove peers"),
+    "invite": ("features.team.commands", "Print an invitation to the team of this node"),
+    "join": ("features.team.commands", "Use the cache, packages and rules of a team"),
+    "leave": ("features.team.commands", "Leave the team, and undo what `join` has changed"),
+    "block": ("features.guard.commands.block", "Stop serving a package, here and in the team"),
+    "rules": (
+        "features.guard.commands.listing",
+        "List and explain rules; make exceptions and routes",
+    ),
+    "rules allow": (
+        "features.guard.commands.allow",
+        "Exempt a release from the cooldown for a while",
+    ),
+    "rules explain": (
+        "features.guard.commands.explain",
+        "Show why a release is served or not, and its alarms",
+    ),
+    "rules who-has": ("features.guard.commands.who_has", "Find the machines that have a package"),
+    "rules osv": (
+        "features.guard.commands.osv",
+        "Load or export vulnerability and malware records",
+    ),
+    "rules route": (
+        "features.private.commands.route",
+        "Choose the index that a package comes from",
+    ),
+    "private": ("features.private.commands", "Manage uploaded packages and upload tokens"),
+    "mirror": ("features.mirror.commands", "Mirror an index, or a part of it"),
+    "index": ("features.published.commands.index", "Publish an index over IPFS, or follow one"),
+    "store": ("cli.commands.store", "Free disk space; verify and pin stored files"),
+    "store gc": ("cli.commands.store.gc", "Delete unpinned files to free disk space"),
+    "store verify": (
+        "features.mirror.verify.command",
+        "Check stored packages for damage, and repair them",
+    ),
+    "store pin": ("cli.commands.store.pin", "Protect files from garbage collection"),
+    "store unpin": ("cli.commands.store.pin", "Remove pins"),
+    "store pins": ("cli.commands.store.pin", "List pins"),
+    "ipfs": ("features.published.commands.ipfs", "Add, read and publish IPFS content"),
+    "completion": ("cli.commands.completion", "Print a script for shell completion"),
+}
+"""Command to (module below `dpip`, summary). A module may declare further subcommands."""
+
+RAW_COMMANDS: frozenset[str] = frozenset({"run"})
+"""Commands that parse their arguments themselves."""
+
+OTHER_NAMES: dict[str, str] = {
+    "add": "install",
+    "upgrade": "install --upgrade",
+    "remove": "uninstall",
+    "rm": "uninstall",
+    "ls": "list",
+    "sync": "run -- uv sync",
+    "compile": "resolve",
+    "unblock": "block --undo",
+    "clean": "store gc",
+    "prune": "store gc",
+    "fsck": "store verify",
+    "pin ls": "store pins",
+    "pin list": "store pins",
+    "pin rm": "store unpin",
+}
+"""What users of other tools type, and the command that is suggested to them."""
+
+
+# Before any command
+
+
+def print_cached_result(argv: Sequence[str]) -> bool:
+    """Print the result that a command line had before, if it still holds; return whether it did."""
+    if argv[0] != "resolve":
+        return False
+    from dpip.features.resolve import command_cache
+
+    return command_cache.print_cached(argv[1:])
+
+
+# `dpip install`, the other commands of pip, and `dpip run`
+
+
+def rule_checks() -> list[Callable[[Settings], bool]]:
+    """Return the functions that say whether a home has rules which only its node applies.
+
+    If one says so, a tool that would bypass the node is refused. Otherwise it runs with a warning.
+    """
+    from dpip.features.guard.in_force import is_guarded
+    from dpip.features.published.indexes import has_closed_index
+
+    return [has_closed_index, is_guarded]
+
+
+def node_checks() -> list[Callable[[Settings, RunningNode], None]]:
+    """Return the checks of a running node before a tool uses it. They warn, or raise DpipError."""
+    from dpip.features.team.status import require_rules
+
+    return [require_rules]
+
+
+def steps_around_tool() -> list[Callable[[ToolRun], AbstractContextManager[None]]]:
+    """Return the context managers in which a tool runs, the outermost first."""
+    from dpip.features.guard.tool_runs import guarded_run
+
+    return [guarded_run]
+
+
+# `dpip status`
+
+
+def status_questions() -> list[Callable[[Admin], dict[str, Any]]]:
+    """Return the functions that ask the node for more facts. `--json` prints them as they are."""
+    from dpip.features.guard.status_lines import guard_facts
+    from dpip.features.team.status import team_facts
+
+    # The team comes first: its question makes a member fetch the rules, whose blocks then count.
+    return [team_facts, guard_facts]
+
+
+def status_of_rules() -> list[Callable[[dict[str, Any]], list[str]]]:
+    """Return the functions that turn facts into the lines at the top, below any problems."""
+    from dpip.features.guard.status_lines import guard_lines
+    from dpip.features.team.status import status_lines
+
+    return [guard_lines, status_lines]
+
+
+def status_of_transfers() -> list[Callable[[dict[str, Any], Settings], list[str]]]:
+    """Return the functions that turn facts into the lines below those about the store."""
+    from dpip.features.peers.status_lines import peer_lines
+
+    return [peer_lines]
+
+
+# `dpip doctor`
+
+
+def doctor_of_home() -> list[Callable[[Settings], DoctorReport]]:
+    """Return the checks of the home. They run before all others, and may start the node."""
+    from dpip.features.team.status import examine_team
+
+    return [examine_team]
+
+
+def doctor_of_folder() -> list[Callable[[Settings], DoctorReport]]:
+    """Return the checks of the projects in the current folder. They are shown last."""
+    from dpip.features.prefetch.doctor import examine_projects
+
+    return [examine_projects]
+
+
+# `dpip config set`
+
+
+def setting_checks(name: str) -> list[Callable[[Settings], None]]:
+    """Return the checks of a changed setting. They raise UsageError if no node would start.
+
+    They get settings in which all others have their defaults.
+    """
+    if name == "followed_indexes":
+        from dpip.features.published.indexes import check_followed_indexes
+
+        return [check_followed_indexes]
+    if name in {"name", "public_url", "first_contact", "peer_networks", "trusted_nodes"}:
+        from dpip.features.peers.configuration import check_settings
+
+        return [check_settings]
+    return []
+
+
+# `dpip store gc`, `pin` and `unpin`
+
+
+def after_store_change() -> list[Callable[[Settings, str], None]]:
+    """Return what is called once a command has changed the store, and has closed it.
+
+    The text says what was done, for a message such as "pinned 1 file in this home, but …".
+    """
+    from dpip.features.published.kubo import update_daemon
+
+    return [update_daemon]
+
+
+def root_at_address(settings: Settings, archives: Archives, address: str, *, fetch: bool) -> CID:
+    """Return the CID at an IPFS address. With `fetch`, all that it links to is stored."""
+    from dpip.features.published.commands.addresses import root_at
+
+    return root_at(settings, archives, address, fetch=fetch)
+
+
+def filtered_upstream(upstream: ConfiguredIndex, home: Path, catalog: Catalog) -> PageFetcher:
+    """Return the pages of upstream as the node would store them, for a command that stores some."""
+    from dpip.features.mirror.mirrored_pages import MirroredPages
+    from dpip.features.mirror.rules.read_metadata import read_sidecars
+
+    return MirroredPages(upstream, home, catalog, read_sidecars(upstream))

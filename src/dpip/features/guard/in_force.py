@@ -1,0 +1,32 @@
+"""Whether a home has rules against bad releases, for a command that may do without its node.
+
+`dpip resolve` and `dpip install` ask this, so databases are imported only if the home has them.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from dpip.home import Home
+from dpip.settings import parse_duration
+
+if TYPE_CHECKING:
+    from dpip.settings import Settings
+
+
+def is_guarded(settings: Settings) -> bool:
+    """Return whether a home has a cooldown, OSV feeds, blocks or a team; they need a node."""
+    if parse_duration(settings.cooldown) or settings.osv_feeds or settings.team:
+        return True
+    if not Home(settings.home).has_state():
+        return False
+    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
+
+    with closing(State(settings.home)) as state:
+        if not state.has_rulings():
+            return False
+        from dpip.features.guard.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
+
+        with closing(GuardPolicy(settings, state)) as policy:
+            return policy.has_rules
