@@ -19,9 +19,14 @@ from dpip.base.http.urls import without_credentials
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.process import read_record
-from dpip.features.resolve import inputs as resolve_input
-from dpip.features.resolve import steps as resolving
+from dpip.features.resolve.indexes import default_index, readable_node_url
+from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
+from dpip.features.resolve.run_resolver import (
+    default_python,
+    open_resolver,
+    reason_of_node,
+)
 from dpip.features.team.status import ensure_current
 from dpip.resolver import dates, download_pins
 from dpip.resolver.names import normalize
@@ -162,7 +167,7 @@ def resolve(
         requirement=_texts(requirements),
         requirements=_texts(files),
         constraint=_texts(constraint_files),
-        python_version=python or resolving.default_python(),
+        python_version=python or default_python(),
         python_platform=platform,
         index_url=index_url,
         extra_index_url=_texts(extra_index_urls),
@@ -174,20 +179,20 @@ def resolve(
         offline=offline or settings.load().offline,
     )
     with control.using(settings.find_home().absolute()):
-        words = resolve_input.read(options, resolve_input.default_index(options))
-        with resolving.open_resolver(words, options) as resolver:
+        given = read_inputs(options, default_index(options))
+        with open_resolver(given, options) as resolver:
             # Making the request takes time, in which the first pages can arrive.
-            resolver.facts.prefetch(words.names())
-            outcome = resolver.solve(resolve_input.request(words, options))
+            resolver.facts.prefetch(given.names())
+            outcome = resolver.solve(make_request(given, options))
             if isinstance(outcome, Impossible):
                 why = outcome.explanation
-                reason = resolving.reason_of_node(why, resolver, words)
+                reason = reason_of_node(why, resolver, given)
                 raise ResolutionImpossible(
                     "\n  ".join(["no solution found", *why.lines]),
                     hint="\n".join(filter(None, [reason, *why.hints])),
                 )
     return Resolution(
-        map(_package, outcome.pins), [*warnings, *outcome.warnings], (outcome, words, options)
+        map(_package, outcome.pins), [*warnings, *outcome.warnings], (outcome, given, options)
     )
 
 
@@ -218,7 +223,7 @@ def download(
         DpipError: A name is not in the resolution, or a file cannot be fetched, verified or
             written. The files that were verified until then stay.
     """
-    solution, words, options = resolution._source  # noqa: SLF001 - private to this module
+    solution, given, options = resolution._source  # noqa: SLF001 - private to this module
     known = {pin.name for pin in solution.pins}
     wanted = known if names is None else set(map(normalize, _texts(names)))
     if unknown := sorted(wanted - known):
@@ -231,7 +236,7 @@ def download(
 
     with (
         control.using(settings.find_home().absolute()),
-        resolving.open_resolver(words, options) as resolver,
+        open_resolver(given, options) as resolver,
     ):
         paths = download_pins.download(pins, Path(directory), resolver.downloads, report)
     return {pin.name: path for pin, path in zip(pins, paths, strict=True)}
@@ -262,7 +267,7 @@ def running_node(home: StrPath | None = None) -> Iterator[NodeAddress]:
             # The caller gives the node's URL to tools in place of pip's index.
             node = control.restart_with_pips_index(loaded)
         url = node.url
-        yield NodeAddress(url, f"{resolve_input.running_node(loaded) or url}/simple/")
+        yield NodeAddress(url, f"{readable_node_url(loaded) or url}/simple/")
 
 
 def _texts(items: Iterable[StrPath]) -> list[str]:

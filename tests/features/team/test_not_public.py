@@ -19,7 +19,7 @@ from dpip.cli.main import main
 from dpip.features.peers.access import PeerAccess
 from dpip.features.published.commands.index import snapshot
 from dpip.features.published.kubo import _PublicContent
-from dpip.features.resolve import inputs as resolve_input
+from dpip.features.resolve import indexes
 from dpip.node.lifecycle import Node
 from dpip.settings import Settings
 from dpip.simple.page import Freshness, PageRequest
@@ -100,8 +100,8 @@ def test_resolve_is_a_reader_wherever_its_node_listens(
     tmp_path: Path, host: str, has_token: bool
 ) -> None:
     record = SimpleNamespace(url=f"http://{host}:4747")
-    with patch.object(resolve_input, "read_record", return_value=record):
-        url = resolve_input.running_node(Settings(home=tmp_path, host=host))
+    with patch.object(indexes, "read_record", return_value=record):
+        url = indexes.readable_node_url(Settings(home=tmp_path, host=host))
     assert ("__token__:" in str(url)) == has_token
 
 

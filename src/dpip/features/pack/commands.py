@@ -18,8 +18,11 @@ from dpip.features.pack.plan import COMMON_PLATFORMS, LAST_MINOR, NamedPython, P
 from dpip.features.pack.program import PackedProgram
 from dpip.features.pack.wheels import WheelReader
 from dpip.features.resolve import commands as resolve
-from dpip.features.resolve import inputs as resolve_input
-from dpip.features.resolve import steps as resolving
+from dpip.features.resolve.indexes import default_index
+from dpip.features.resolve.inputs import make_request, read_inputs
+from dpip.features.resolve.run_resolver import (
+    open_resolver,
+)
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.markers.environment import admits
 
@@ -52,21 +55,21 @@ def run(args: argparse.Namespace) -> int:
     platforms = args.python_platform or (COMMON_PLATFORMS if args.universal else [None])
     output.check(args.output)
     options = resolve.options_of(args)
-    where = resolve_input.default_index(options)
-    words = resolve_input.read(_for_target(options, f"3.{LAST_MINOR}", None), where)
+    default = default_index(options)
+    given = read_inputs(_for_target(options, f"3.{LAST_MINOR}", None), default)
     try:
         with (
             Progress("resolving", quiet=args.quiet, style=args.progress_bar) as progress,
-            resolving.open_resolver(words, options, progress.show) as engine,
+            open_resolver(given, options, progress.show) as engine,
         ):
-            engine.facts.prefetch(words.names())
+            engine.facts.prefetch(given.names())
             # The node alone has its private packages.
-            on_node = f"{words.node.url}/" if words.node else None
+            on_node = f"{given.node.url}/" if given.node else None
             wheels = WheelReader(engine, include=args.include, local_url=on_node)
-            request = partial(_request, options, words)
+            request = partial(_request, options, given)
             planner = PackPlanner(engine, wheels, request, program, pythons)
             plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
-            body = archive.pack(plan, system_packages=bool(words.inputs.excluded))
+            body = archive.pack(plan, system_packages=bool(given.inputs.excluded))
     except OSError as error:
         raise CannotWrite.because(error) from None
     output.write(args.output, body, executable=True)
@@ -93,12 +96,12 @@ def _for_target(options: ResolveOptions, python: str, platform: str | None) -> R
 
 
 def _request(
-    options: ResolveOptions, words: CommandInputs, python: str, platform: str | None
+    options: ResolveOptions, given: CommandInputs, python: str, platform: str | None
 ) -> ResolveRequest:
-    for path, bounds in words.inputs.requires_python.items():
+    for path, bounds in given.inputs.requires_python.items():
         if not admits(python, bounds):
             raise CannotPack(f"{path} needs Python {bounds}")
-    return resolve_input.request(words, _for_target(options, python, platform))
+    return make_request(given, _for_target(options, python, platform))
 
 
 def _report(args: argparse.Namespace, plan: PackPlan, size: int) -> None:

@@ -12,7 +12,7 @@ A directory beside the facts store has one file for each command line, with thes
     body        the result
 
 A result is valid until it expires or one of those files changes. Everything else is left to
-`commands/packages/resolve.py`, which solves again from cached facts. This module does without
+`commands.py`, which solves again from cached facts. This module does without
 argparse, `pathlib` and `sqlite3`: starting Python takes 10 ms, each of those another 3 to 8.
 """
 

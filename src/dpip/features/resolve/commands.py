@@ -27,9 +27,16 @@ from dpip.cli import arguments
 from dpip.cli.output import Progress
 from dpip.cli.streams import print_summary
 from dpip.features.resolve import command_cache
-from dpip.features.resolve import inputs as resolve_input
-from dpip.features.resolve import steps as resolving
+from dpip.features.resolve.indexes import default_index, local_files, watched_files
+from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
+from dpip.features.resolve.run_resolver import (
+    cache_directory,
+    default_python,
+    open_resolver,
+    reason_of_node,
+    with_true_indexes,
+)
 from dpip.resolver import dates, download_pins, kept_pins
 from dpip.resolver.formats import earlier_lock, lockfile, portable, pylock, requirement
 from dpip.resolver.formats.cacheable import cacheable_texts, is_changeable
@@ -45,7 +52,8 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Callable, Iterator, Sequence
 
-    from dpip.features.resolve.inputs import CommandInputs, DefaultIndex
+    from dpip.features.resolve.indexes import DefaultIndex
+    from dpip.features.resolve.inputs import CommandInputs
     from dpip.resolver.resolve import Resolver
     from dpip.resolver.search.report import Explanation
     from dpip.resolver.search.request import ResolveRequest
@@ -168,43 +176,43 @@ def run(args: argparse.Namespace) -> int:
     if args.output:
         output.check(args.output)
     args.format = args.format or _format_of(args.output)
-    args.python_version = args.python_version or resolving.default_python(universal=args.universal)
+    args.python_version = args.python_version or default_python(universal=args.universal)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
     options = options_of(args)
-    where = resolve_input.default_index(options)
+    default = default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
-    cacheable = None if args.verbose else _cacheable_inputs(args, where)
+    cacheable = None if args.verbose else _cacheable_inputs(args, default)
     earlier = _earlier_lock(args)
     use_one_heap()
-    words = resolve_input.read(options, where)
-    words = replace(words, places=replace(words.places, commits=earlier.commits()))
+    given = read_inputs(options, default)
+    given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
-    with resolving.open_resolver(words, options, progress.show) as engine:
+    with open_resolver(given, options, progress.show) as engine:
         with progress:
             # Making the request takes time, in which the first pages can arrive.
-            engine.facts.prefetch(words.names())
-            request = _request(words, options, earlier, args)
+            engine.facts.prefetch(given.names())
+            request = _request(given, options, earlier, args)
             outcome = engine.solve(request, on_conflict=partial(_print_conflict, args))
         if isinstance(outcome, Impossible):
             _explain(outcome.explanation, args)
-            if reason := resolving.reason_of_node(outcome.explanation, engine, words):
+            if reason := reason_of_node(outcome.explanation, engine, given):
                 sys.stderr.write(f"dpip: {reason}\n")
             return 1
         outcome = _as_locked(outcome, earlier, request, engine, args)
         if args.download:
             _download(outcome, engine, args)
-    solution = resolving.with_true_indexes(outcome, words)
-    _warn_of_files_on_node(solution, words, args)
+    solution = with_true_indexes(outcome, given)
+    _warn_of_files_on_node(solution, given, args)
     if args.verbose:
-        _print_details(solution, words)
-    body, lines = rendered(solution, request, words, args)
+        _print_details(solution, given)
+    body, lines = rendered(solution, request, given, args)
     warnings = "".join(f"warning: {line}\n" for line in lines)
     command_cache.print_result(body, warnings, args.output, quiet=args.quiet)
     summary = f"Resolved {counted(len({pin.name for pin in solution.pins}), 'package')}"
     if not args.quiet:
         done = f"{summary} and downloaded their files" if args.download else summary
         print_summary(f"{done} in {format_duration(time.monotonic() - began)}")
-    directory = resolving.cache_directory(options)
+    directory = cache_directory(options)
     if args.refresh and not args.no_cache:
         command_cache.clear(str(directory))
     elif cacheable:
@@ -250,7 +258,7 @@ class _CacheableInputs(NamedTuple):
     """Size and times of configuration files and folders."""
 
 
-def _cacheable_inputs(args: argparse.Namespace, where: DefaultIndex) -> _CacheableInputs | None:
+def _cacheable_inputs(args: argparse.Namespace, default: DefaultIndex) -> _CacheableInputs | None:
     """Return the files that the result depends on; None if it must not be cached."""
     # Local paths and URLs may change unnoticed, and projects and scripts depend on other files.
     is_project = any(path.endswith((".toml", ".cfg", ".py", ".pyw")) for path in args.requirements)
@@ -260,11 +268,11 @@ def _cacheable_inputs(args: argparse.Namespace, where: DefaultIndex) -> _Cacheab
         return None
     if args.build_constraint or args.config_settings or args.no_build_isolation:
         return None
-    paths = resolve_input.local_files((*args.find_links, *where.find_links))
+    paths = local_files((*args.find_links, *default.find_links))
     texts = cacheable_texts([*args.requirements, *args.constraint, *args.override])
     if paths is None or texts is None:
         return None
-    paths = [*resolve_input.watched_files(), *paths]
+    paths = [*watched_files(), *paths]
     return _CacheableInputs(texts, {path: state(path) for path in paths})
 
 
@@ -275,13 +283,13 @@ def _lock_folder(args: argparse.Namespace) -> Path:
 
 
 def _request(
-    words: CommandInputs,
+    given: CommandInputs,
     options: ResolveOptions,
     earlier: EarlierLock,
     args: argparse.Namespace,
 ) -> ResolveRequest:
     """Return the request, with what the output needs and what the output file already pins."""
-    request = resolve_input.request(words, options)
+    request = make_request(given, options)
     upgrades = map(requirement.parse, args.upgrade_package)
     limits = [UserRequirement(each, "--upgrade-package") for each in upgrades if each.specifier]
     return replace(
@@ -292,8 +300,8 @@ def _request(
     )
 
 
-def _print_details(solution: Solution, words: CommandInputs) -> None:
-    lines = [f"index: {without_credentials(url)}" for url in words.places.indexes]
+def _print_details(solution: Solution, given: CommandInputs) -> None:
+    lines = [f"index: {without_credentials(url)}" for url in given.index_config.indexes]
     lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
     sys.stderr.writelines(f"{line}\n" for line in lines)
 
@@ -338,11 +346,11 @@ def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) ->
 
 
 def _warn_of_files_on_node(
-    solution: Solution, words: CommandInputs, args: argparse.Namespace
+    solution: Solution, given: CommandInputs, args: argparse.Namespace
 ) -> None:
-    if words.node is None or args.format != "pylock":
+    if given.node is None or args.format != "pylock":
         return
-    url = words.node.url
+    url = given.node.url
     if local := [pin.name for pin in solution.pins if pin.file.url.startswith(f"{url}/")]:
         _warn(
             args,
@@ -352,10 +360,10 @@ def _warn_of_files_on_node(
 
 
 def rendered(
-    solution: Solution, request: ResolveRequest, words: CommandInputs, args: argparse.Namespace
+    solution: Solution, request: ResolveRequest, given: CommandInputs, args: argparse.Namespace
 ) -> tuple[str, list[str]]:
     """Return the solution in the requested format, and warnings."""
-    inputs, here = words.inputs, Path.cwd()
+    inputs, here = given.inputs, Path.cwd()
     folder = _lock_folder(args) if args.format == "pylock" else None
     place = portable.OutputPlace(here, os.environ, folder)
     solution = portable.portable(_emitted(solution, request, args), inputs, place)
@@ -380,7 +388,7 @@ def rendered(
         )
     # With --index-url, the main index of the files was not used.
     with_all = args.emit_index_url or (args.index_url and inputs.index_url)
-    options = portable.index_options(solution, inputs, here, _indexes(words) if with_all else ())
+    options = portable.index_options(solution, inputs, here, _indexes(given) if with_all else ())
     body = lockfile.requirements(
         solution,
         hashes=args.generate_hashes,
@@ -408,11 +416,13 @@ def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespa
     return replace(solution, pins=pins)
 
 
-def _indexes(words: CommandInputs) -> Sequence[str]:
+def _indexes(given: CommandInputs) -> Sequence[str]:
     """Return all indexes that were used. The last is the main one, or the home's node."""
-    written, node = words.inputs.written, words.node
-    urls = [url if url in written else without_credentials(url) for url in words.places.indexes]
-    if node is not None and words.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
+    written, node = given.inputs.written, given.node
+    urls = [
+        url if url in written else without_credentials(url) for url in given.index_config.indexes
+    ]
+    if node is not None and given.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
         # With upstream as its index, pip would ask there for private names.
         urls[-1] = node.index_url
     return urls

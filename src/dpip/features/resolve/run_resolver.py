@@ -1,6 +1,6 @@
-"""The steps of a resolve, which `dpip resolve`, `dpip pack` and the Python API share.
+"""Runs the resolver for `dpip resolve`, `dpip pack` and the Python API.
 
-`resolve_input.py` reads what is asked. The functions here answer it, through the home's node if it
+`inputs.py` reads what is asked. The functions here answer it, through the home's node if it
 has something to offer, and leave the output to their caller.
 """
 
@@ -44,37 +44,37 @@ def cache_directory(options: ResolveOptions) -> Path:
 
 @contextmanager
 def open_resolver(
-    words: CommandInputs,
+    given: CommandInputs,
     options: ResolveOptions,
     progress: Callable[[int, int], object] = lambda _requested, _received: None,
 ) -> Iterator[Resolver]:
-    """Yield a resolver for the indexes of `words`, behind the command's proxy if there is a node.
+    """Yield a resolver for the indexes of `given`, behind the command's proxy if there is a node.
 
     If an index fails, the error gets the reason that the node knows as its hint.
     """
-    places, directory, began = words.places, cache_directory(options), time.time()
+    config, directory, began = given.index_config, cache_directory(options), time.time()
     with ExitStack() as stack:
-        if words.node is not None:
+        if given.node is not None:
             from dpip.client.own_proxy import own_proxy  # noqa: PLC0415 - slow
 
-            assert places.connection is not None, "`resolve_input` has set it"
-            indexes = [*places.indexes, *(source.index for source in words.inputs.sources)]
-            proxy = own_proxy(words.node, places.connection, indexes, offline=places.offline)
-            places = replace(places, connection=stack.enter_context(proxy).connection)
+            assert config.connection is not None, "`read_inputs` has set it"
+            indexes = [*config.indexes, *(source.index for source in given.inputs.sources)]
+            proxy = own_proxy(given.node, config.connection, indexes, offline=config.offline)
+            config = replace(config, connection=stack.enter_context(proxy).connection)
         cache = ResolveCache(None if options.no_cache else directory / FILE_NAME, warn=options.warn)
         try:
-            yield stack.enter_context(closing(Resolver(places, cache, directory, began, progress)))
+            yield stack.enter_context(closing(Resolver(config, cache, directory, began, progress)))
         except HttpFailure as error:
-            if words.node is not None:
+            if given.node is not None:
                 from dpip.client.failure import failure_reason  # noqa: PLC0415 - rarely needed
 
                 error.hint = failure_reason((), began) or error.hint
             raise
 
 
-def with_true_indexes(solution: Solution, words: CommandInputs) -> Solution:
+def with_true_indexes(solution: Solution, given: CommandInputs) -> Solution:
     """Return a solution whose files name the index they are from, not the one that was asked."""
-    node = words.node
+    node = given.node
     if node is None:
         return solution
 
@@ -92,9 +92,9 @@ def with_true_indexes(solution: Solution, words: CommandInputs) -> Solution:
     return replace(solution, pins=tuple(pins))
 
 
-def reason_of_node(explanation: Explanation, resolver: Resolver, words: CommandInputs) -> str:
+def reason_of_node(explanation: Explanation, resolver: Resolver, given: CommandInputs) -> str:
     """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
-    if words.node is None:
+    if given.node is None:
         return ""
     from dpip.client.failure import no_solution_reason  # noqa: PLC0415 - rarely needed
 

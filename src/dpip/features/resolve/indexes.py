@@ -1,0 +1,252 @@
+"""Which indexes a resolve reads, and whether it reads them through the home's node.
+
+The default index is the configured one (`index_url`), else pip's, or what the home's node has in
+its place. pip's extra indexes, --find-links and connections are kept.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urlsplit
+
+from dpip import settings
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.http import pip_config
+from dpip.base.http.pip_config import (
+    connection_settings,
+    environment_python,
+    extra_index_urls,
+    find_links,
+    upstream_of,
+)
+from dpip.base.http.urls import index_root, without_credentials
+from dpip.client.ipc.owner import Owner, readable_url
+from dpip.client.ipc.process import read_record
+from dpip.client.target_environment import target_python
+from dpip.features.guard.in_force import is_guarded
+from dpip.home import Home
+from dpip.resolver.fetch.find_links import local_path
+from dpip.resolver.fetch.project_pages import ProxyKind
+from dpip.resolver.resolve import IndexConfig
+from dpip.store import routing_table
+
+if TYPE_CHECKING:
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.client.own_proxy import HomeNode
+    from dpip.features.resolve.options import ResolveOptions
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.resolver.metadata.isolated_build import BuildOptions
+    from dpip.settings import Settings
+
+
+class DefaultIndex(NamedTuple):
+    """The index that is used if the command line names none."""
+
+    index_url: str | None
+    connection: ConnectionSettings
+    extra_index_urls: tuple[str, ...] = ()
+    find_links: tuple[str, ...] = ()
+    node: HomeNode | None = None
+    """The home's node, if it has anything to offer."""
+    is_upstream: bool = False
+    """Whether the index is that node's upstream."""
+
+
+def default_index(options: ResolveOptions) -> DefaultIndex:
+    """Return the index of the options, else the configured one.
+
+    Starts the node if the home has stored packages or rules. Raises PipMissing, HomeNotWritable and
+    the errors of starting a node.
+    """
+    connection = with_connection_options(connection_settings(), options)
+    if options.index_url or options.no_index:
+        return DefaultIndex(options.index_url, connection)
+    loaded = settings.load()
+    extra, links = extra_index_urls(loaded.url, os.environ), find_links(os.environ)
+    node = _optional_node(loaded, options, for_store=True)
+    # A node that started by itself ignores pip's variables; any other has another shell's.
+    if node is not None and node.has_default_index():
+        return DefaultIndex(node.upstream_url, connection, extra, links, node, is_upstream=True)
+    return DefaultIndex(upstream_of(loaded).index_url, connection, extra, links, node)
+
+
+def with_connection_options(
+    connection: ConnectionSettings, options: ResolveOptions
+) -> ConnectionSettings:
+    """Return the settings with `--proxy` and `--cert`. Raises UsageError."""
+    if options.proxy:
+        connection = connection._replace(
+            http_proxy=options.proxy, https_proxy=options.proxy, no_proxy=""
+        )
+    if options.cert:
+        path = Path(options.cert).expanduser().absolute()
+        if not path.exists():
+            raise UsageError(f"--cert {options.cert}: no such file or directory")
+        connection = connection._replace(certificates=(str(path), *connection.certificates))
+    return connection
+
+
+def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex) -> IndexConfig:
+    """Return the indexes to read, and how to connect to them. Raises UsageError."""
+    main = options.index_url or inputs.index_url
+    without = options.no_index or inputs.no_index
+    extra = [*options.extra_index_url, *inputs.extra_index_urls]
+    find_links = [*options.find_links, *inputs.find_links]
+    if not main and not without:
+        main = default.index_url
+        extra += default.extra_index_urls
+        find_links += default.find_links
+    indexes = () if without else (*extra, *([main] if main else []))
+    if not indexes and not find_links:
+        raise UsageError("no index configured", hint="use --index-url")
+    return IndexConfig(
+        indexes=tuple(map(_checked_url, indexes)),
+        find_links=tuple(find_links),
+        offline=options.offline,
+        refresh=options.refresh,
+        connection=default.connection.trusting((*options.trusted_host, *inputs.trusted_hosts)),
+        builds=_builds(options, inputs),
+        no_sources=tuple(inputs.no_sources),
+        logins=tuple(inputs.logins),
+    )
+
+
+def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
+    """Return the options for builds of source distributions, if there are any."""
+    texts = [*inputs.config_settings, *options.config_settings]
+    if not (inputs.build_constraints or texts or options.no_build_isolation):
+        return None
+    from dpip.resolver.metadata.isolated_build import BuildOptions  # noqa: PLC0415 - rarely needed
+
+    settings: dict[str, str | list[str]] = {}
+    for text in texts:
+        key, equals, value = text.partition("=")
+        if not equals:
+            raise UsageError(f"invalid setting {text!r}", hint="write it as KEY=VALUE")
+        before = settings.get(key, [])
+        values = [*before, value] if isinstance(before, list) else [before, value]
+        settings[key] = values if len(values) > 1 else value
+    python = (
+        str(target_python(os.environ) or environment_python()) if options.no_build_isolation else ""
+    )
+    return BuildOptions(tuple(inputs.build_constraints), settings, python)
+
+
+def _checked_url(url: str) -> str:
+    hint = "use a URL such as https://index.example/simple/"
+    try:
+        urlsplit(url)
+    except ValueError:
+        # It is not shown: a password in it cannot be told from the rest.
+        raise UsageError("an index URL has an invalid host", hint=hint) from None
+    if not url.startswith(("http://", "https://")):
+        raise UsageError(f"{without_credentials(url)!r} is not an index URL", hint=hint)
+    return url
+
+
+def way_to_indexes(
+    options: ResolveOptions, inputs: Inputs, config: IndexConfig, default: DefaultIndex | None
+) -> tuple[HomeNode | None, ProxyKind]:
+    """Return the node through which the indexes are read, if any, and what it does.
+
+    `default` is None if the command names its index. Raises UsageError, and the errors of starting
+    the node.
+    """
+    direct = None, ProxyKind.PLAIN
+    # A project that is not read yet may have sources, too.
+    has_urls = any(each.requirement.url for each in inputs.requirements)
+    if not (config.indexes or inputs.sources or has_urls):
+        return direct
+    loaded = settings.load()
+    # An index that the command names needs the node only for its rules, or offline for its store.
+    node = default.node if default else _optional_node(loaded, options, for_store=options.offline)
+    if node is None:
+        return direct
+    has_rules = _has_rules(loaded)
+    if not loaded.cache_extra_indexes:
+        urls = [*config.indexes, *(source.index for source in inputs.sources if source.index)]
+        known = node.answers_for()
+        extra = [url for url in urls if index_root(url) not in known]
+        if extra and not has_rules:
+            return direct
+        # With routes alone, the node is used all the same: it keeps private names from the index.
+        if extra and _withholds_files(loaded):
+            raise UsageError(
+                f"the rules of this home do not apply to {without_credentials(extra[0])}",
+                hint="run `dpip config unset cache_extra_indexes`",
+            )
+    return node, ProxyKind.FILTER if has_rules else ProxyKind.CACHE
+
+
+def _optional_node(
+    loaded: Settings, options: ResolveOptions, *, for_store: bool
+) -> HomeNode | None:
+    """Return the home's node if it has rules; with `for_store`, also if it may have packages."""
+    is_needed = _has_rules(loaded) or (for_store and read_record(loaded.home) is not None)
+    if not (is_needed or (for_store and Home(loaded.home).catalog.is_file())):
+        return None
+    from dpip.client.own_proxy import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
+    from dpip.features.team.status import ensure_current  # noqa: PLC0415 - the same
+
+    try:
+        return HomeNode(loaded, ensure_current(loaded))
+    except DpipError as error:
+        if is_needed:
+            raise
+        options.warn(f"stored packages are not used: {error.message}")
+        return None
+
+
+def _has_rules(loaded: Settings) -> bool:
+    """Return whether a home has routes or any other rules. Only its node applies them."""
+    return _withholds_files(loaded) or routing_table.has_rules(loaded.home)
+
+
+def _withholds_files(loaded: Settings) -> bool:
+    """Return whether a home has a cooldown, blocks, followed indexes or a mirror's rules."""
+    return (
+        bool(loaded.followed_indexes)
+        or is_guarded(loaded)
+        or Home(loaded.home).mirror_config.is_file()
+    )
+
+
+def readable_node_url(loaded: Settings) -> str | None:
+    """Return the URL of the running node, with a token if reading requires one."""
+    record = read_record(loaded.home)
+    if record is None:
+        return None
+    # A node that listens on one address of the network sees that as its client's, too.
+    if loaded.private_readers == settings.THIS_MACHINE and "//127.0.0.1:" in record.url:
+        return record.url
+    return readable_url(loaded, record.url, Owner.token)
+
+
+def watched_files() -> list[str]:
+    """Return the files that the default index depends on: settings and databases of the home.
+
+    They include the write-ahead log of the catalog.
+    """
+    home = settings.load().home
+    pip_files = pip_config.configuration(None, os.environ)
+    names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, Home.state]
+    names += [Home.catalog, Path(f"{Home.catalog}-wal")]
+    return [*(str(home / name) for name in names), *map(str, pip_files)]
+
+
+def local_files(find_links: tuple[str, ...]) -> list[str] | None:
+    """Return the paths of --find-links and of the files in them; None if one is a URL."""
+    if not find_links:
+        return []
+    paths: list[Path] = []
+    for place in find_links:
+        if place.startswith(("http://", "https://")):
+            return None
+        path = local_path(place)
+        paths.append(path)
+        if path.is_dir():
+            paths += sorted(path.iterdir())
+    # A relative path is another folder in another working directory.
+    return [*map(str, paths), *find_links]
