@@ -15,7 +15,7 @@ from tests.timeouts import expiring, patient
 
 from dpip.cli.commands.status import _store_lines
 from dpip.features.prefetch import projects, readiness
-from dpip.features.prefetch.prefetch import Plan
+from dpip.features.prefetch.planner import Plan
 from dpip.ipfs.disk import size_limit
 from dpip.node.maintenance import schedule
 from dpip.node.maintenance.default_limit import limit_in_force

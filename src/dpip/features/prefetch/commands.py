@@ -19,7 +19,8 @@ from dpip.cli.commands.pip import environment_through_node
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import control
-from dpip.features.prefetch import prefetch, projects, readiness
+from dpip.features.prefetch import projects, readiness
+from dpip.features.prefetch.fetch import PrefetchResult, prefetch
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons
 from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
 from dpip.features.prefetch.trial_install import Trial, try_install
@@ -30,7 +31,6 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
     from dpip.client.proxy_report import ProxyReport
-    from dpip.features.prefetch.prefetch import PrefetchResult
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
 
@@ -83,7 +83,7 @@ def run(args: argparse.Namespace) -> int:
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
         )
-    fetched = prefetch.PrefetchResult() if args.check else _fetch(tasks, loaded, args)
+    fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
     if args.dry_run:
         pairs = zip(fetched.problems, tasks, strict=True)
         answers = [OfflineAnswer(problems, task.needs.doubts) for problems, task in pairs]
@@ -212,7 +212,7 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
     loading = Progress("downloading", unit="B", quiet=args.quiet)
     keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
     try:
-        fetched = prefetch.prefetch(
+        fetched = prefetch(
             tasks, loaded, reading.show, loading.show, dry_run=args.dry_run, keep=keep
         )
     finally:

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.features.prefetch import prefetch, projects
+from dpip.features.prefetch import projects
+from dpip.features.prefetch.planner import Planner
 from dpip.features.prefetch.stored_packages import offline_packages
 from dpip.features.prefetch.trial_install import Trial
 from dpip.home import Home
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from pathlib import Path
 
-    from dpip.features.prefetch.prefetch import Plan
+    from dpip.features.prefetch.planner import Plan
     from dpip.features.prefetch.projects import InstallTask
     from dpip.features.prefetch.stored_packages import StoredPackages
     from dpip.settings import Settings
@@ -73,7 +74,7 @@ def check(tasks: Sequence[InstallTask], settings: Settings) -> list[OfflineAnswe
     with Databases(settings.home) as databases:
         trials = [_trial(task, databases.catalog.get_mark(_key(task))) for task in tasks]
     with offline_packages(tasks, settings) as stored:
-        plans = map(prefetch.Planner(stored).plan, tasks)
+        plans = map(Planner(stored).plan, tasks)
         return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
 
 

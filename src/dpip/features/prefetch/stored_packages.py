@@ -1,4 +1,4 @@
-"""The packages that a home has, read as an index: what `prefetch.py` plans with.
+"""The packages that a home has, read as an index: what `planner.py` plans with.
 
 Each extra index has pages of its own. An index is named by its URL, and the node's own index by
 `OWN`. One URL may have pages in several places, see `StoredIndexes`.

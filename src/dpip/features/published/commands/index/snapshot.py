@@ -14,7 +14,8 @@ from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.output import Progress
 from dpip.cli.text import printable
 from dpip.client import changes
-from dpip.features.prefetch import prefetch, projects
+from dpip.features.prefetch import projects
+from dpip.features.prefetch.fetch import prefetch
 from dpip.features.published import kubo
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.snapshot import SnapshotFile, blocks_of, make_snapshot, write_car
@@ -130,7 +131,7 @@ def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[F
         Progress("resolving", quiet=quiet) as reading,
         Progress("downloading", unit="B", quiet=quiet) as loading,
     ):
-        fetched = prefetch.prefetch(tasks, config, reading.show, loading.show)
+        fetched = prefetch(tasks, config, reading.show, loading.show)
     if problems := _listed(tasks, fetched.problems):
         raise IncompleteSnapshot(f"the snapshot would be incomplete:{problems}")
     if doubts := _listed(tasks, fetched.doubts):

@@ -1,49 +1,35 @@
-"""Fetches what projects need to be installed offline; `readiness.py` says if that is enough.
+"""Chooses the files that pip, uv, poetry and pdm would install.
 
-`Planner` chooses the files that pip, uv, poetry and pdm would install. With a node it reads the
-pages of the index; without one it sees only what the home has, as an offline node does. The node
-downloads the files, so that its peers, routes and rules apply as always. It is asked as the tools
-will ask it (`own_proxy.py`), so it stores each page where they will look for it.
+With a node, `Planner` reads the pages of the index; without one it sees only what the home has, as
+an offline node does.
 """
 
 from __future__ import annotations
 
-import json
-import time
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse, islice
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import Version
 
-from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import connection_settings
-from dpip.base.http.transport import Request
-from dpip.base.http.urls import index_root, split_credentials
-from dpip.client.own_proxy import HomeNode, own_proxy
+from dpip.base.http.urls import index_root
 from dpip.features.prefetch.build_needs import BuildNeeds
+from dpip.features.prefetch.node_client import in_one_line
 from dpip.features.prefetch.stored_packages import (
     OWN,
     IndexOrder,
     StoredPackages,
-    extra_indexes_of,
-    stored_packages,
 )
-from dpip.features.team.status import ensure_current
-from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.fetcher import in_parallel
 from dpip.resolver.formats.read_locks import LockedPackage
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.markers import algebra
 from dpip.resolver.project.reader import to_request
-from dpip.resolver.resolve import IndexConfig, Resolver, run_session
+from dpip.resolver.resolve import run_session
 from dpip.resolver.search.candidates import Candidates
 from dpip.resolver.search.facts import (
     CandidateFile,
@@ -57,26 +43,15 @@ from dpip.resolver.search.result import Solution
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
-    from dpip.base.http.transport import Response
-    from dpip.client.own_proxy import OwnProxy
+    from dpip.features.prefetch.node_client import PrefetchClient
     from dpip.features.prefetch.projects import InstallTask, Needs
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.result import Impossible, Pin
-    from dpip.settings import Settings
-    from dpip.store.catalog.file_records import FileRecord
-
-    ShowProgress = Callable[[int, int], Any]
-    ShowDownloads = Callable[[int, int, str], Any]
 
 MAX_LINES = 1000
 """Number of requirements that are solved one by one if they have no solution together."""
-MAX_ERROR = 2**16
-"""Maximum size of an error response in bytes."""
-MAX_TRANSFERS = 8
-ATTEMPTS = 3
-"""Number of requests for a file whose transfer breaks off. The node resumes its own download."""
 
 
 @dataclass(slots=True)
@@ -127,7 +102,7 @@ class Planner:
             built |= sources
             waiting = [
                 self._build(file, task, plan, is_locked=file in locked)
-                for file in _by_name(sources)
+                for file in by_filename(sources)
             ]
 
     def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
@@ -297,7 +272,7 @@ class Planner:
                     found = self._solve_through(self._node, request, indexes)
                 solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
             except DpipError as error:
-                solved = _explained(error)
+                solved = in_one_line(error)
             self._solved[key] = solved
         return self._solved[key]
 
@@ -343,211 +318,10 @@ def _choose(
     return f"the index has no such file for Python {target.python}{where}"
 
 
-def _explained(error: DpipError) -> str:
-    """Return an error in one line."""
-    return " ".join(error.message.split())
-
-
-def _by_name(files: Iterable[CandidateFile]) -> list[CandidateFile]:
+def by_filename(files: Iterable[CandidateFile]) -> list[CandidateFile]:
+    """Return files in the order of their names."""
     return sorted(files, key=lambda file: file.filename)
 
 
 def _no_fetch(_needed: FactRequest) -> None:
     raise AssertionError("stored packages are always known")
-
-
-class PrefetchClient:
-    """Requests through the home's node. Indexes are named as in `stored_packages.py`.
-
-    `logins` are user names and passwords by index. `reading` and `loading` show progress: they get
-    the total and the finished part, of requests and of bytes.
-    """
-
-    def __init__(
-        self,
-        node: HomeNode,
-        proxy: OwnProxy,
-        logins: Mapping[str, tuple[str, str]],
-        reading: ShowProgress,
-        loading: ShowDownloads,
-    ) -> None:
-        self._node = node
-        self._proxy = proxy
-        self._logins = logins
-        self._reading = reading
-        self._loading = loading
-        self._resolvers: dict[tuple[tuple[str, ...], ...], Resolver] = {}
-
-    def close(self) -> None:
-        """Close all connections."""
-        for resolver in self._resolvers.values():
-            resolver.close()
-
-    def url_of(self, index: str) -> str:
-        """Return the URL at which an index is asked."""
-        return self._node.index_url if index == OWN else index
-
-    def _with_login(self, index: str) -> str:
-        if index not in self._logins:
-            return self.url_of(index)
-        user, password = (quote(part, safe="") for part in self._logins[index])
-        return index.replace("://", f"://{user}:{password}@", 1)
-
-    def resolver(self, indexes: tuple[str, ...], sources: tuple[str, ...] = ()) -> Resolver:
-        """Return a resolver that reads indexes through the node, and builds nothing.
-
-        It has the logins of these and of `sources` only: it sends a login to all of its host.
-        """
-        if (indexes, sources) not in self._resolvers:
-            config = IndexConfig(
-                tuple(map(self._with_login, indexes)),
-                logins=tuple(map(self._with_login, sources)),
-                refresh=True,
-                connection=self._proxy.connection,
-                may_build=False,
-            )
-            # A cache of its own would hide from the node which pages are needed.
-            self._resolvers[indexes, sources] = Resolver(
-                config, ResolveCache(None), Path(default_directory()), time.time(), self._reading
-            )
-        return self._resolvers[indexes, sources]
-
-    def wait_for_pages(self) -> None:
-        """Wait until the catalog has the pages that were read."""
-        self._proxy.wait_for_pages()
-
-    def page(self, name: str, indexes: tuple[str, ...]) -> ProjectPage | UnavailableFact:
-        """Return a project from the first index that has it."""
-        facts = self.resolver(indexes).facts
-        try:
-            while (page := facts.project(name)) is None:
-                facts.fetch(FactRequest(projects=(name,)))
-        except DpipError as error:
-            return UnavailableFact("broken", _explained(error))
-        return page
-
-    def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
-        """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
-        self._proxy.add_file_hosts(wheels)
-        readers = {file: self.resolver((file.index,)).metadata for file in wheels}
-
-        def read(file: CandidateFile) -> None:
-            # Installs do not need these wheels.
-            with suppress(DpipError):
-                readers[file].read(file)
-
-        in_parallel([partial(read, file) for file in wheels], MAX_TRANSFERS)
-
-    def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
-        """Let the node download files; return the errors."""
-        total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
-        self._proxy.add_file_hosts(files)
-        transports = {file: self.resolver((file.index,)).transport for file in files}
-
-        def fetch(file: CandidateFile) -> str:
-            error = ""
-            for _ in range(ATTEMPTS):
-                done[file] = 0
-                try:
-                    with transports[file].send(Request(file.url)) as response:
-                        if response.status != 200:
-                            return _reason(response)
-                        for chunk in response.chunks():
-                            done[file] += len(chunk)
-                            self._loading(total, sum(done.values()), file.filename)
-                except DpipError as broken:
-                    error = broken.message
-                else:
-                    return ""
-            return error
-
-        errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
-        return {file: why for file, why in zip(files, errors, strict=True) if why}
-
-
-def _reason(response: Response) -> str:
-    """Return the message of an error response."""
-    try:
-        return str(json.loads(response.read(MAX_ERROR))["message"])
-    except (ValueError, LookupError, TypeError, DpipError):
-        return f"{response.url} responded with status {response.status}"
-
-
-@dataclass(slots=True)
-class PrefetchResult:
-    """What `prefetch` did. `plans`, `problems` and `doubts` have an item for each task."""
-
-    files: list[CandidateFile] = field(default_factory=list)
-    """Downloaded, or with `dry_run` still to be downloaded."""
-    imported: list[str] = field(default_factory=list)
-    """Names of files that pip's cache had."""
-    needed: list[FileRecord] = field(default_factory=list)
-    """All files that the projects need, except those that could not be downloaded."""
-    plans: list[Plan] = field(default_factory=list)
-    problems: list[list[str]] = field(default_factory=list)
-    doubts: list[list[str]] = field(default_factory=list)
-
-
-def prefetch(
-    tasks: Sequence[InstallTask],
-    settings: Settings,
-    reading: ShowProgress,
-    loading: ShowDownloads,
-    *,
-    dry_run: bool = False,
-    keep: Callable[[Sequence[Plan]], None] = lambda _: None,
-) -> PrefetchResult:
-    """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
-
-    Without `cache_extra_indexes`, everything is looked up on upstream. `keep` gets the plan of each
-    task before its files are downloaded. For `reading` and `loading`, see `PrefetchClient`.
-    """
-    node = HomeNode(settings, ensure_current(settings))
-    upstream, known = index_root(node.upstream_url), node.answers_for()
-
-    def is_relayed(url: str) -> bool:
-        # For the others that it knows, such as the public index, the node's own index stands in.
-        return url == upstream or (settings.cache_extra_indexes and url not in known)
-
-    relayed = extra_indexes_of(tasks, is_relayed)
-    logins = {url: login for task in tasks for url, login in task.needs.logins.items()}
-    if upstream and (login := split_credentials(node.upstream_url)[1]):
-        logins.setdefault(upstream, login)
-    result, failed = PrefetchResult(), dict[CandidateFile, str]()
-    with (
-        own_proxy(node, connection_settings(), relayed) as proxy,
-        closing(PrefetchClient(node, proxy, logins, reading, loading)) as client,
-        stored_packages(settings.home, relayed, upstream) as stored,
-    ):
-        planner = Planner(stored, client)
-        # What a build needs is known only when its source archive is here.
-        while True:
-            plans = [planner.plan(task) for task in tasks]
-            files = {file.url: file for plan in plans for file in plan.files if file not in failed}
-            if not dry_run:
-                keep(plans)
-            missing = stored.missing(_by_name(files.values()))
-            if dry_run or not missing:
-                break
-            own = stored.indexes.own
-            result.imported += own.import_cached([x for x in missing if stored.for_file(x) is own])
-            missing = stored.missing(missing)
-            errors = client.download(missing)
-            failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
-            result.files += [file for file in missing if file not in failed]
-        result.needed = [
-            record for file in files.values() if (record := stored.for_file(file).record(file))
-        ]
-        if dry_run:
-            result.files = missing
-        else:
-            # `uv add` and `poetry add` resolve for all environments.
-            client.store_metadata(
-                {file for task in tasks for file in planner.other_wheels(task.needs)}
-            )
-    result.plans = plans
-    for plan in plans:
-        lacking = _by_name(plan.files & failed.keys())
-        result.problems.append(plan.problems + [f"{f.filename}: {failed[f]}" for f in lacking])
-        result.doubts.append(plan.doubts)
-    return result

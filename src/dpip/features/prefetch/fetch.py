@@ -1,0 +1,113 @@
+"""Fetches what projects need to be installed offline; `readiness.py` says if that is enough.
+
+`planner.py` chooses the files, and `node_client.py` has the node download them.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from dpip.base.http.pip_config import connection_settings
+from dpip.base.http.urls import index_root, split_credentials
+from dpip.client.own_proxy import HomeNode, own_proxy
+from dpip.features.prefetch.node_client import PrefetchClient
+from dpip.features.prefetch.planner import Planner, by_filename
+from dpip.features.prefetch.stored_packages import (
+    extra_indexes_of,
+    stored_packages,
+)
+from dpip.features.team.status import ensure_current
+from dpip.resolver.search.facts import (
+    CandidateFile,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from dpip.features.prefetch.node_client import ShowDownloads, ShowProgress
+    from dpip.features.prefetch.planner import Plan
+    from dpip.features.prefetch.projects import InstallTask
+    from dpip.settings import Settings
+    from dpip.store.catalog.file_records import FileRecord
+
+
+@dataclass(slots=True)
+class PrefetchResult:
+    """What `prefetch` did. `plans`, `problems` and `doubts` have an item for each task."""
+
+    files: list[CandidateFile] = field(default_factory=list)
+    """Downloaded, or with `dry_run` still to be downloaded."""
+    imported: list[str] = field(default_factory=list)
+    """Names of files that pip's cache had."""
+    needed: list[FileRecord] = field(default_factory=list)
+    """All files that the projects need, except those that could not be downloaded."""
+    plans: list[Plan] = field(default_factory=list)
+    problems: list[list[str]] = field(default_factory=list)
+    doubts: list[list[str]] = field(default_factory=list)
+
+
+def prefetch(
+    tasks: Sequence[InstallTask],
+    settings: Settings,
+    reading: ShowProgress,
+    loading: ShowDownloads,
+    *,
+    dry_run: bool = False,
+    keep: Callable[[Sequence[Plan]], None] = lambda _: None,
+) -> PrefetchResult:
+    """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
+
+    Without `cache_extra_indexes`, everything is looked up on upstream. `keep` gets the plan of each
+    task before its files are downloaded. For `reading` and `loading`, see `PrefetchClient`.
+    """
+    node = HomeNode(settings, ensure_current(settings))
+    upstream, known = index_root(node.upstream_url), node.answers_for()
+
+    def is_relayed(url: str) -> bool:
+        # For the others that it knows, such as the public index, the node's own index stands in.
+        return url == upstream or (settings.cache_extra_indexes and url not in known)
+
+    relayed = extra_indexes_of(tasks, is_relayed)
+    logins = {url: login for task in tasks for url, login in task.needs.logins.items()}
+    if upstream and (login := split_credentials(node.upstream_url)[1]):
+        logins.setdefault(upstream, login)
+    result, failed = PrefetchResult(), dict[CandidateFile, str]()
+    with (
+        own_proxy(node, connection_settings(), relayed) as proxy,
+        closing(PrefetchClient(node, proxy, logins, reading, loading)) as client,
+        stored_packages(settings.home, relayed, upstream) as stored,
+    ):
+        planner = Planner(stored, client)
+        # What a build needs is known only when its source archive is here.
+        while True:
+            plans = [planner.plan(task) for task in tasks]
+            files = {file.url: file for plan in plans for file in plan.files if file not in failed}
+            if not dry_run:
+                keep(plans)
+            missing = stored.missing(by_filename(files.values()))
+            if dry_run or not missing:
+                break
+            own = stored.indexes.own
+            result.imported += own.import_cached([x for x in missing if stored.for_file(x) is own])
+            missing = stored.missing(missing)
+            errors = client.download(missing)
+            failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
+            result.files += [file for file in missing if file not in failed]
+        result.needed = [
+            record for file in files.values() if (record := stored.for_file(file).record(file))
+        ]
+        if dry_run:
+            result.files = missing
+        else:
+            # `uv add` and `poetry add` resolve for all environments.
+            client.store_metadata(
+                {file for task in tasks for file in planner.other_wheels(task.needs)}
+            )
+    result.plans = plans
+    for plan in plans:
+        lacking = by_filename(plan.files & failed.keys())
+        result.problems.append(plan.problems + [f"{f.filename}: {failed[f]}" for f in lacking])
+        result.doubts.append(plan.doubts)
+    return result

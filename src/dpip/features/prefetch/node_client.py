@@ -1,0 +1,168 @@
+"""The requests of `dpip prefetch` to the home's node: for pages, metadata and files.
+
+The node downloads the files, so that its peers, routes and rules apply as always. It is asked as
+the tools will ask it (`client/own_proxy.py`), so it stores each page where they will look for it.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from dpip.base.cache_directory import default_directory
+from dpip.base.errors import DpipError
+from dpip.base.http.transport import Request
+from dpip.features.prefetch.stored_packages import (
+    OWN,
+)
+from dpip.resolver.fetch.cache import ResolveCache
+from dpip.resolver.fetcher import in_parallel
+from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver.search.facts import (
+    CandidateFile,
+    FactRequest,
+    ProjectPage,
+    UnavailableFact,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping, Sequence
+
+    from dpip.base.http.transport import Response
+    from dpip.client.own_proxy import HomeNode, OwnProxy
+
+    ShowProgress = Callable[[int, int], Any]
+    ShowDownloads = Callable[[int, int, str], Any]
+
+MAX_ERROR = 2**16
+"""Maximum size of an error response in bytes."""
+MAX_TRANSFERS = 8
+ATTEMPTS = 3
+"""Number of requests for a file whose transfer breaks off. The node resumes its own download."""
+
+
+class PrefetchClient:
+    """Requests through the home's node. Indexes are named as in `stored_packages.py`.
+
+    `logins` are user names and passwords by index. `reading` and `loading` show progress: they get
+    the total and the finished part, of requests and of bytes.
+    """
+
+    def __init__(
+        self,
+        node: HomeNode,
+        proxy: OwnProxy,
+        logins: Mapping[str, tuple[str, str]],
+        reading: ShowProgress,
+        loading: ShowDownloads,
+    ) -> None:
+        self._node = node
+        self._proxy = proxy
+        self._logins = logins
+        self._reading = reading
+        self._loading = loading
+        self._resolvers: dict[tuple[tuple[str, ...], ...], Resolver] = {}
+
+    def close(self) -> None:
+        """Close all connections."""
+        for resolver in self._resolvers.values():
+            resolver.close()
+
+    def url_of(self, index: str) -> str:
+        """Return the URL at which an index is asked."""
+        return self._node.index_url if index == OWN else index
+
+    def _with_login(self, index: str) -> str:
+        if index not in self._logins:
+            return self.url_of(index)
+        user, password = (quote(part, safe="") for part in self._logins[index])
+        return index.replace("://", f"://{user}:{password}@", 1)
+
+    def resolver(self, indexes: tuple[str, ...], sources: tuple[str, ...] = ()) -> Resolver:
+        """Return a resolver that reads indexes through the node, and builds nothing.
+
+        It has the logins of these and of `sources` only: it sends a login to all of its host.
+        """
+        if (indexes, sources) not in self._resolvers:
+            config = IndexConfig(
+                tuple(map(self._with_login, indexes)),
+                logins=tuple(map(self._with_login, sources)),
+                refresh=True,
+                connection=self._proxy.connection,
+                may_build=False,
+            )
+            # A cache of its own would hide from the node which pages are needed.
+            self._resolvers[indexes, sources] = Resolver(
+                config, ResolveCache(None), Path(default_directory()), time.time(), self._reading
+            )
+        return self._resolvers[indexes, sources]
+
+    def wait_for_pages(self) -> None:
+        """Wait until the catalog has the pages that were read."""
+        self._proxy.wait_for_pages()
+
+    def page(self, name: str, indexes: tuple[str, ...]) -> ProjectPage | UnavailableFact:
+        """Return a project from the first index that has it."""
+        facts = self.resolver(indexes).facts
+        try:
+            while (page := facts.project(name)) is None:
+                facts.fetch(FactRequest(projects=(name,)))
+        except DpipError as error:
+            return UnavailableFact("broken", in_one_line(error))
+        return page
+
+    def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
+        """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
+        self._proxy.add_file_hosts(wheels)
+        readers = {file: self.resolver((file.index,)).metadata for file in wheels}
+
+        def read(file: CandidateFile) -> None:
+            # Installs do not need these wheels.
+            with suppress(DpipError):
+                readers[file].read(file)
+
+        in_parallel([partial(read, file) for file in wheels], MAX_TRANSFERS)
+
+    def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
+        """Let the node download files; return the errors."""
+        total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
+        self._proxy.add_file_hosts(files)
+        transports = {file: self.resolver((file.index,)).transport for file in files}
+
+        def fetch(file: CandidateFile) -> str:
+            error = ""
+            for _ in range(ATTEMPTS):
+                done[file] = 0
+                try:
+                    with transports[file].send(Request(file.url)) as response:
+                        if response.status != 200:
+                            return _reason(response)
+                        for chunk in response.chunks():
+                            done[file] += len(chunk)
+                            self._loading(total, sum(done.values()), file.filename)
+                except DpipError as broken:
+                    error = broken.message
+                else:
+                    return ""
+            return error
+
+        errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
+        return {file: why for file, why in zip(files, errors, strict=True) if why}
+
+
+def _reason(response: Response) -> str:
+    """Return the message of an error response."""
+    try:
+        return str(json.loads(response.read(MAX_ERROR))["message"])
+    except (ValueError, LookupError, TypeError, DpipError):
+        return f"{response.url} responded with status {response.status}"
+
+
+def in_one_line(error: DpipError) -> str:
+    """Return an error in one line."""
+    return " ".join(error.message.split())
