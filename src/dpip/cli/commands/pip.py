@@ -4,6 +4,17 @@ The arguments, the output and the exit code are pip's own. If no node can be sta
 the user's settings and a warning. But if the home has private packages, routes or other rules,
 the command fails: only a node applies them, and pip would ask the public index for all names.
 `--no-node` runs a command without the node in any case.
+
+`environment_through_node` prepares a run in four steps:
+
+1. It looks for settings with which the tool would miss the proxy, such as `pip --proxy URL`.
+2. It finds or starts the node, and asks it for which indexes it answers and whether it has rules.
+3. It decides for each other index of the command whether that goes through the node as well.
+4. It starts the proxy (`client/environment.py`), inside the steps that features add.
+
+Most branches ask the same question: does the home have rules? If not, the node is only a cache, and
+a tool that misses it is merely slower, so dpip warns. If it has, the tool might install what the
+rules forbid, so dpip refuses.
 """
 
 from __future__ import annotations
@@ -14,7 +25,7 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError, PortTaken, UsageError
 from dpip.base.safe_path import with_safe_path
@@ -24,6 +35,9 @@ from dpip.home import Home
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
+    from dpip.client.node_link import NodeLink
+    from dpip.client.project_indexes import NamedIndex
+    from dpip.client.proxy import NodeAccess
     from dpip.client.proxy_report import ProxyReport
     from dpip.client.tool_settings import ToolSettings
     from dpip.settings import Settings
@@ -54,9 +68,12 @@ def run_raw(argv: Sequence[str]) -> int:
 
     words = [word for word in argv if word != NO_NODE]
     name = _command_name(argv)
-    asks_help = argv[-1] in {"-h", "--help"} and not any(w.startswith("-") for w in argv[:-1])
+    # After another option, the last word may be its value, as in `install six --log -h`.
+    has_other_options = any(word.startswith("-") for word in argv[:-1])
+    asks_help = argv[-1] in {"-h", "--help"} and not has_other_options
     command = pip_command(name, words, os.environ, only_help=asks_help)
-    if len(words) < len(argv) or not name or name in LOCAL or asks_help:
+    uses_no_index = not name or name in LOCAL or asks_help
+    if NO_NODE in argv or uses_no_index:
         return run(*pip_process(command, os.environ))
     return run_through_node(command, "pip runs with your own settings", run_pip)
 
@@ -100,23 +117,34 @@ def run_through_node(
     from dpip.client.proxy_report import ProxyReport
     from dpip.client.tool_settings import without_cert_option
 
-    # pipenv asks through pip, but writes a lock file: the node looks for this mark.
-    more = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if Path(command[0]).stem == "pipenv" else {}
-    is_pip = _is_pip(command) and Path(command[0]).stem != "uv"
-    words, variables = without_cert_option(command) if is_pip else (command, {})
-    report, reason = ProxyReport(), ""
+    program = Path(command[0]).stem
+    # pipenv asks through pip, but writes a lock file, which must not get the node's own links. The
+    # node looks for this mark in the User-Agent (`node/relay/host_links.py`).
+    marks = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if program == "pipenv" else {}
+    words, variables = command, dict[str, str]()
+    if _is_pip(command) and program != "uv":
+        # With `--cert company.pem`, pip would trust only that file, and so not the proxy. As a
+        # variable, the file can be replaced by one that has both. `uv pip` reads no PIP_CERT.
+        words, variables = without_cert_option(command)
+    report, start = ProxyReport(), launch or run
     with environment_through_node(words, fallback, variables, report) as environ:
         began = time.time()
-        words = words if environ else command
-        code = (launch or run)(words, {**(environ or os.environ), **more})
+        if environ:
+            code = start(words, {**environ, **marks})
+        else:
+            # Without the node, the command runs as it was given, with any `--cert`.
+            code = start(command, {**os.environ, **marks})
+    reason = ""
     if code != 0 and code not in _STOPPED and environ:
         from dpip.client.failure import failure_reason
 
         reason = failure_reason(command, began)
-    if not {"--locked", "--frozen"}.isdisjoint(command):
-        report.followed.clear()  # uv has written no lock file
+    if "--locked" in command or "--frozen" in command:
+        # The note about followed indexes is a warning about the lock file, and uv has written none.
+        report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
-    if code == 0 and environ and {"install", "sync", "add"} & {*command}:
+    is_install = not {"install", "sync", "add"}.isdisjoint(command)
+    if code == 0 and environ and is_install:
         mention_lan()
     return code
 
@@ -130,6 +158,7 @@ def mention_lan() -> None:
     with contextlib.suppress(OSError, DpipError):
         loaded = settings.load()
         if not loaded.cluster and settings.origins(loaded.home)["lan"] == "default":
+            # This fails if the file exists, so only the first command gets to print the line.
             Home(loaded.home).lan_hint.touch(0o600, exist_ok=False)
             sys.stderr.write(
                 "dpip: to share downloads on your local network, run `dpip config set lan on`\n"
@@ -143,8 +172,10 @@ def _check_bypasses(
     from dpip.client.tool_settings import own_proxy
 
     _check_pip_options(command, environ, loaded)
+    # The node connects in place of the tool, which it cannot do through a socks5:// proxy, say.
     if scheme := settings.unsupported_proxy:
         raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
+    # For example `https-proxy` in uv.toml, which uv prefers to the variables that dpip sets.
     if found := own_proxy(command, Path.cwd(), environ):
         message = "{} bypasses the node, because {} sets a proxy".format(*found)
         _refuse_or_warn(loaded, message, "use the variable HTTPS_PROXY instead")
@@ -160,13 +191,20 @@ def _check_pip_options(
     options = unsafe_options(command, Path.cwd(), environ)
     if found := next((option for option in options if option.name in BYPASSES), None):
         message, hint = f"{found.shown} bypasses the node", BYPASSES[found.name]
+        # Nothing of this command would use the node. In a home without rules, the caller catches
+        # the error and runs pip as it is.
         if package_tool(command) == "pip":
             raise BypassesNode(message, hint=hint)
         # The other tools of the command can still use the node.
         _refuse_or_warn(loaded, f"pip's {message}", hint)
-    elif options and _has_rules(loaded) and (found := first_unknown(options, command, environ)):
+        return
+    # The remaining options are unknown to dpip, perhaps those of a newer pip. Without rules, the
+    # worst that one can do is to miss the cache, which is no reason to refuse it.
+    if not options or not _has_rules(loaded):
+        return
+    if unknown := first_unknown(options, command, environ):
         raise BypassesNode(
-            f"dpip does not know pip's option {found.shown}, which may bypass your rules",
+            f"dpip does not know pip's option {unknown.shown}, which may bypass your rules",
             hint="check its spelling, or upgrade dpip",
         )
 
@@ -181,14 +219,19 @@ def _may_go_without_node(loaded: Settings, error: DpipError) -> bool:
     """Return whether tools give the same result without the node, which has failed."""
     from dpip.client import control
 
+    # PortTaken: `dpip setup` has told pip this port, so pip's own settings lead to the stranger who
+    # has it now. SettingsDiffer: the user has asked for something like DPIP_OFFLINE=1, which the
+    # tool alone would ignore.
     if isinstance(error, PortTaken | control.SettingsDiffer):
         return False
+    # The tool knows nothing of these two settings, and would ask its own index.
     if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
         return False
     return not _has_rules(loaded)
 
 
 def _is_pip(command: Sequence[str]) -> bool:
+    """Return whether a command looks like `pip …`, `python -m pip …` or `uv pip …`."""
     return any(Path(word).stem in {"pip", "pip3"} for word in command[:3])
 
 
@@ -212,15 +255,12 @@ def environment_through_node(
     yield None; but raise the error if the home has private packages, routes or other rules.
     """
     from dpip import settings
-    from dpip.base.http.urls import index_root
     from dpip.cli.additions import ToolRun
     from dpip.client import control
     from dpip.client.environment import as_activated, through_node, with_file_hosts
     from dpip.client.ipc.relay_protocol import plan_headers
-    from dpip.client.node_link import NodeLink
     from dpip.client.processes import package_tool
     from dpip.client.project_indexes import extra_indexes, find_links
-    from dpip.client.proxy import NodeAccess
     from dpip.client.tool_settings import has_own_certificates, tool_settings
 
     loaded = settings.load()
@@ -228,66 +268,120 @@ def environment_through_node(
     try:
         connections = tool_settings(command, Path.cwd(), own)
         _check_bypasses(command, own, connections, loaded)
-        running = control.ensure_running(loaded)
-        for check in command_table.node_checks():
-            check(loaded, running)
-        link = NodeLink(loaded, running, partial(_may_go_without_node, loaded))
+        link = _link_to_node(loaded)
         url = link.node.url
         named = extra_indexes(command, Path.cwd(), own, ())
-        found = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
+        plan = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
-        if not _may_go_without_node(loaded, error):
-            if not _has_rules(loaded):
-                raise
-            hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
-            raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
-        state = "not cached" if isinstance(error, BypassesNode) else "no node"
-        sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
+        _go_without_node_or_raise(loaded, error, fallback)
         yield None
         return
     if warning := control.outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
-    is_install = tuple(command[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(command)
-    node = NodeAccess(url, link.token, time.time() if is_install else None, connect=link.connect)
-    aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
-    known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
+
+    has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     has_own_tls = has_own_certificates(command, own)
-    named = [index for index in named if index.url not in map(index_root, known)]
-    is_guarded = found["has_rules"] and loaded.cache_extra_indexes
-    extra = [
-        index
-        for index in named
-        if is_guarded
-        or (loaded.cache_extra_indexes and not (has_own_tls and index.url.startswith("https:")))
-        # Only the node keeps private names from such an index.
-        or (found["has_routes"] and index.for_all_names)
+    known = _indexes_of_node(url, plan["urls"], loaded)
+    extra = [index for index in named if index.url not in known]
+    relayed = [
+        index for index in extra if _is_relayed(index, loaded, plan, has_own_tls=has_own_tls)
     ]
-    direct = {index.url for index in named} - {index.url for index in extra}
-    run = ToolRun(command, loaded, link, found["has_routes"], found["has_rules"], direct)
+    direct = {index.url for index in extra} - {index.url for index in relayed}
+    # A command can also use an index that dpip has not found, such as one that a script names. For
+    # the rules to apply there too, the proxy takes all hosts but those that are known to be direct.
+    takes_all_hosts = has_routes or (has_rules and loaded.cache_extra_indexes)
+
+    run = ToolRun(command, loaded, link, has_routes, has_rules, direct)
+    access = _access_for(command, link)
     with contextlib.ExitStack() as stack:
         for step in command_table.steps_around_tool():
             stack.enter_context(step(run))
         proxy = through_node(
-            node,
-            found["origins"],
+            access,
+            plan["origins"],
             Home(loaded.home.absolute()).tools,
             own,
             settings=connections,
             report=report,
-            has_routes=found["has_routes"],
-            has_rules=found["has_rules"],
+            has_routes=has_routes,
+            has_rules=has_rules,
             is_package_tool=bool(package_tool(command)),
-            extra=with_file_hosts(extra, found["file_origins"]),
+            extra=with_file_hosts(relayed, plan["file_origins"]),
             uncached=[*direct, *find_links(command, Path.cwd(), own)],
-            exempt=direct if is_guarded or found["has_routes"] else None,
+            exempt=direct if takes_all_hosts else None,
         )
         environ = stack.enter_context(proxy)
-        tool = Path(command[0]).stem
-        environ.update(_variables_for_locks(command, url, found["urls"][0], own) | environ)
-        if tool == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
+        # Variables that are set already, by the user or for the proxy, take precedence.
+        for name, value in _variables_for_locks(command, url, plan["urls"][0], own).items():
+            environ.setdefault(name, value)
+        if Path(command[0]).stem == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
             del environ["REQUESTS_CA_BUNDLE"]
         yield environ
+
+
+def _link_to_node(loaded: Settings) -> NodeLink:
+    """Find or start the node, and let the features check it. Raises DpipError."""
+    from dpip.client import control
+    from dpip.client.node_link import NodeLink
+
+    node = control.ensure_running(loaded)
+    for check in command_table.node_checks():
+        check(loaded, node)
+    return NodeLink(loaded, node, partial(_may_go_without_node, loaded))
+
+
+def _go_without_node_or_raise(loaded: Settings, error: DpipError, fallback: str) -> None:
+    """Warn that the command runs without the node because of an error, or raise that error."""
+    if _may_go_without_node(loaded, error):
+        state = "not cached" if isinstance(error, BypassesNode) else "no node"
+        sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
+    elif _has_rules(loaded):
+        # Otherwise a node that cannot start would leave the user no way to install anything.
+        hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
+        raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
+    else:
+        raise error
+
+
+def _access_for(command: Sequence[str], link: NodeLink) -> NodeAccess:
+    """Return how the proxy of a command reaches the node."""
+    from dpip.client.proxy import NodeAccess
+
+    # For one run of `pip install`, a page that was confirmed after its start is current, however
+    # often its builds ask. Any other command may run for hours, or upload a release and install it.
+    is_single_install = tuple(command[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(command)
+    started = time.time() if is_single_install else None
+    return NodeAccess(link.node.url, link.token, started, connect=link.connect)
+
+
+def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -> set[str | None]:
+    """Return the indexes that are no extra ones: those that the node answers for, and its own."""
+    from dpip.base.http.urls import index_root
+
+    # A project may name the node by any of its names, as in `http://localhost:4747/simple/`.
+    aliases = [node_url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
+    own_indexes = [f"{url}/simple/" for url in (node_url, *aliases)]
+    return set(map(index_root, (*answered, *own_indexes)))
+
+
+def _is_relayed(
+    index: NamedIndex, loaded: Settings, plan: Mapping[str, Any], *, has_own_tls: bool
+) -> bool:
+    """Return whether the tool reaches an extra index through the node, rather than directly."""
+    if plan["has_routes"] and index.for_all_names:
+        # As with `--extra-index-url`, the tool would ask it for private names too, and a stranger
+        # may own them there. Only the node prevents that, so this holds whatever the settings are.
+        return True
+    if not loaded.cache_extra_indexes:
+        return False
+    if plan["has_rules"]:
+        # The rules must apply to this index too, even if the node then fails to connect to it.
+        return True
+    # The node cannot connect in place of a tool with certificates of its own, such as those in
+    # poetry's auth.toml. The cache alone is not worth a failed install.
+    needs_tools_certificates = has_own_tls and index.url.startswith("https:")
+    return not needs_tools_certificates
 
 
 def _variables_for_locks(
@@ -299,9 +393,8 @@ def _variables_for_locks(
     if Path(command[0]).stem in {"pipenv", "pip-compile"}:
         return without_setup(node_url, upstream, environ)
     is_lock = next((word for word in command if word in REMOTE), "") == "lock"
-    # This way the files come from the node, too.
-    return (
-        {"PIP_INDEX_URL": upstream}
-        if is_lock and without_setup(node_url, upstream, environ)
-        else {}
-    )
+    if is_lock and without_setup(node_url, upstream, environ):
+        # `pip lock` writes down the links of its index. Asked at upstream's URL, behind the proxy,
+        # it gets upstream's links, and the files still come from the node.
+        return {"PIP_INDEX_URL": upstream}
+    return {}
