@@ -11,6 +11,14 @@ keeps its settings. A command whose `DPIP_*` variables differ from them is refus
 
 A node with other code is restarted too, unless it is in use. A shared one only if it runs in the
 background, and is not of a later version.
+
+Three things in the home let commands agree on this without talking to each other:
+
+- `node.json` is the record of the running node. Its `variables` are the digests, or None if the
+  node is shared.
+- Each command that uses the node has a file named after its process ID. Nobody needs to remove it:
+  it counts only while that process lives.
+- A lock beside those files lets one command at a time decide to start or restart the node.
 """
 
 from __future__ import annotations
@@ -151,19 +159,31 @@ def ensure_running(settings: Settings) -> RunningNode:
         found = _settled(home)
         if found and found.variables is None:
             return _shared(settings, found, may_restart=not has_other_users)
-        is_same = found is not None and found.variables == variables
-        if found and is_same and (has_other_users or found.has_our_code()):
+        has_our_variables = found is not None and found.variables == variables
+        # After an upgrade of dpip, the old node will do while another install depends on it.
+        if found and has_our_variables and (has_other_users or found.has_our_code()):
             return found
         if needs_port(home):
+            # Plain pip and uv will use the node that is started here. So `DPIP_OFFLINE=1 dpip
+            # install` must not leave them a node that differs from the settings in the file.
             _require_same(settings, lambda: comparable(saved(home)))
-        if found is None or not has_other_users:
-            if found:
-                stop(home)
-            return _start_on_any_port(settings, variables, user_environment(os.environ))
-    differing = sorted({name for name, _ in (found.variables or {}).items() ^ variables.items()})
+        if found and has_other_users:
+            raise _in_use(found, variables)
+        if found:
+            stop(home)
+        return _start_on_any_port(settings, variables, user_environment(os.environ))
+
+
+def _in_use(node: RunningNode, variables: Mapping[str, str]) -> DpipError:
+    """Return the error for a node that has other variables, and cannot be restarted now."""
+    differing = sorted({name for name, _ in (node.variables or {}).items() ^ variables.items()})
     own = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
     message = f"another command is using the node with another {', '.join(own or differing)}"
-    raise SettingsDiffer(message, hint=NodeInUse.default_hint) if own else NodeInUse(message)
+    # The kind of error decides whether pip may run without the node. It obeys HTTPS_PROXY by
+    # itself, but would ignore a variable such as DPIP_OFFLINE.
+    if own:
+        return SettingsDiffer(message, hint=NodeInUse.default_hint)
+    return NodeInUse(message)
 
 
 def _shared(settings: Settings, node: RunningNode, *, may_restart: bool) -> RunningNode:
@@ -202,6 +222,8 @@ def is_outdated(node: RunningNode) -> bool:
         return not node.has_our_code()
     from packaging.version import Version
 
+    # A later version is not outdated. Otherwise two installations of dpip that share a home would
+    # replace each other's node in turn.
     return Version(node.version or "0") < Version(__version__)
 
 
@@ -216,12 +238,16 @@ def outdated_warning(node: RunningNode) -> str:
 
 def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) -> None:
     """Raise SettingsDiffer if a variable differs from the setting of the shared node."""
+    # Only variables count. A shared node may well differ from the file, as after `dpip node start
+    # --offline`: the user has started it that way.
     asked = {
         name: value
         for name, value in comparable(settings).items()
         if name not in _HARMLESS and os.environ.get(ENVIRONMENT_PREFIX + name.upper())
     }
-    if asked and (differing := sorted(asked.items() - of_node().items())):
+    if not asked:
+        return  # the usual case, which needs no request to the node
+    if differing := sorted(asked.items() - of_node().items()):
         variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name, _ in differing)
         raise SettingsDiffer(f"the node is shared, and {variables} would change it for everybody")
 
@@ -229,6 +255,7 @@ def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) 
 def _inherited(environ: Mapping[str, str]) -> dict[str, str]:
     """Return digests of the variables that change what a node serves; they may hold secrets."""
     own = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
+    # SSL_CERT_FILE=ca.pem names another file in another folder, and must have another digest.
     environ = with_absolute_paths(user_environment(environ))
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
@@ -245,8 +272,11 @@ def _as_user(home: Path) -> Iterator[bool]:
     """
     folder, own = Home(home).node_users, f"{os.getpid()}.pid"
     timeouts = Timeouts.from_environment()
+    # The process that has the lock may have to stop one node and start another.
     deadline = time.monotonic() + timeouts.node_start + timeouts.node_stop
     with contextlib.ExitStack() as stack:
+        # If the users cannot be listed, assume that there are some, so that no install loses its
+        # node.
         has_others = True
         # A node also serves from a home that is full or read-only.
         with contextlib.suppress(OSError, HomeNotWritable):
@@ -261,6 +291,7 @@ def _as_user(home: Path) -> Iterator[bool]:
                         raise
                     time.sleep(0.01)
             for path in folder.glob("*.pid"):
+                # That command has ended. The start time tells it from a later process with its ID.
                 if path.read_text() != start_time(int(path.stem)):
                     path.unlink()
             has_others = any(path.name != own for path in folder.glob("*.pid"))
@@ -290,6 +321,8 @@ def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
     finally:
         with _blocks_lock:
             _blocks[home] -= 1
+            # A process has one file for all its blocks, which threads of the Python API may have
+            # open at the same time.
             if not _blocks[home]:
                 _end_use(home)
 
@@ -326,12 +359,14 @@ def restart_with_pips_index(settings: Settings) -> RunningNode:
 def _start_on_any_port(
     settings: Settings, variables: dict[str, str], environ: Mapping[str, str]
 ) -> RunningNode:
+    # The node copies the digests into its record, which marks it as not shared.
     environ = {**environ, STARTED_WITH: json.dumps(variables)}
     try:
         return start(settings, environ=environ)
     except PortTaken:
         if needs_port(settings.home):
             raise
+        # Commands find the port in the record, so any free one will do.
         return start(settings, ["--port", "0"], environ)
     except AlreadyRunning:
         # Another process is starting it at this moment.
@@ -374,10 +409,13 @@ def start(
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=errors,
+            # The node outlives the command, and must not keep the user's folder in use. So relative
+            # paths in its variables are made absolute.
             cwd=settings.home.anchor or None,
             env=with_absolute_paths(os.environ if environ is None else environ),
             **DETACHED,
         )
+        # The node prints "ready URL" once it listens, or else an error as JSON, and ends.
         ready = _line(child, Timeouts.from_environment().node_start)
         if not ready.startswith("ready "):
             _give_up(child)
@@ -397,6 +435,7 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
     arguments: list[str] = []
     for name, value in flags.items():
         flag = "--" + name.replace("_", "-")
+        # `start` adds the home itself, and None stands for an option that was not given.
         if name == "home" or value is None:
             continue
         if value is True:
@@ -436,6 +475,7 @@ def _relaunch_process(home: Path, node: RunningNode) -> Callable[[], RunningNode
     (_, *words), environ = found
     if words[: len(_RUN)] != _RUN or "--home" not in words:
         raise _not_in_background(node)
+    # `start` puts the flags after `--home DIR`.
     return partial(start, Settings(home=home), words[words.index("--home") + 2 :], environ)
 
 
@@ -474,7 +514,15 @@ def stop(home: Path) -> RunningNode:
 def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
     deadline = time.monotonic() + seconds
     has_start_times = node.started and this_process()[1]
-    while is_alive(node) if has_start_times else is_locked(home):
+
+    def is_running() -> bool:
+        if has_start_times:
+            return is_alive(node)
+        # Where the system does not say when a process started, as on Linux without /proc, the ID
+        # alone proves nothing. But the node holds the lock of its home while it runs.
+        return is_locked(home)
+
+    while is_running():
         if time.monotonic() > deadline:
             return False
         time.sleep(0.02)
@@ -504,7 +552,9 @@ def readiness(home: Path, url: str) -> dict[str, Any]:
 def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
     found = _get(url, "/upstream/", 30.0, home, headers)
-    if ("has_rules" if headers else "urls") not in found:
+    # With the headers of `plan_headers` the node says more. An error has neither key.
+    expected_key = "has_rules" if headers else "urls"
+    if expected_key not in found:
         hint = f"if it is of an earlier version, {RESTART_HINT}"
         raise NotRunning(
             f"the node does not know its index: {found.get('message', 'no answer')}", hint=hint
@@ -526,6 +576,8 @@ def _get(
             # On a read-only disk, the node may have no key.
             with contextlib.suppress(NotOurNode):
                 token = Owner(home).token()
+                # The node first proves that it knows the token, so that a stranger who has taken
+                # its port never gets to see it.
                 connection.sock = connect(url, token, timeout=timeout)
                 login = {"Authorization": f"Bearer {token}", **(headers or {})}
         connection.request("GET", path, headers=login)
@@ -581,6 +633,7 @@ def _line(child: subprocess.Popen[bytes], timeout: float) -> str:
 
 def _give_up(child: subprocess.Popen[bytes]) -> None:
     try:
+        # A node that has failed is about to end, and may still be writing its error.
         child.wait(1.0)
     except subprocess.TimeoutExpired:
         child.kill()
@@ -592,7 +645,9 @@ def _failure(output: str) -> DpipError:
     lines = output.strip().splitlines()
     try:
         found = json.loads(lines[-1])
+        # Callers act on the kind of error: after PortTaken, for example, they try another port.
         kind = _KNOWN.get(found["error"], StartFailed)
         return kind(found["message"], hint=found["hint"])
     except (IndexError, KeyError, TypeError, ValueError):
+        # After a crash, the last line is that of the traceback, which names the exception.
         return StartFailed(lines[-1] if lines else "the node did not answer in time")
