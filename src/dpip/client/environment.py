@@ -2,6 +2,14 @@
 
 Tools keep their index and find a proxy in their environment (`proxy.py`), with the certificates to
 trust it. The user's own proxy and certificates apply behind it.
+
+To answer for `https://index.example`, the proxy must show a certificate for that host. dpip makes
+one, and only this command trusts it: each variable that names trusted certificates, such as
+SSL_CERT_FILE, is pointed at a copy of the user's own file with that certificate added. The copies
+are in a private folder, which is removed when the proxy ends.
+
+So all is done with variables, which the builds and scripts that a tool starts inherit. No file of
+the user's is changed.
 """
 
 from __future__ import annotations
@@ -94,20 +102,19 @@ def through_node(
     pip = settings_on(("proxy", "cert"), environ)
     settings = settings or tool_settings((), Path.cwd(), environ)
     bundles = _ca_bundles(environ, pip.get("cert"))
-    # pip would prefer its own setting to all variables but this one.
-    has_pip_proxy = bool(environ.get("PIP_PROXY")) or any(
-        section.get("proxy") for section in pip.values.values()
-    )
+    # With `proxy` in pip.conf, pip ignores HTTPS_PROXY. Only PIP_PROXY overrides that setting.
+    is_in_pip_config = any(section.get("proxy") for section in pip.values.values())
+    has_pip_proxy = bool(environ.get("PIP_PROXY")) or is_in_pip_config
 
     def prepare(folder: Path) -> Proxy:
-        others = (
-            None if exempt is None else OtherHosts(HostCertificates(folder), {*map(origin, exempt)})
-        )
-        certificate = (
-            others.certificates.write(hosts)
-            if others
-            else certificate_for(hosts, folder, cache=directory)
-        )
+        if exempt is None:
+            # All hosts are known, so the certificate of an earlier command may do.
+            others = None
+            certificate = certificate_for(hosts, folder, cache=directory)
+        else:
+            # A tool may ask for any host, so certificates are made as they are needed.
+            others = OtherHosts(HostCertificates(folder), {*map(origin, exempt)})
+            certificate = others.certificates.write(hosts)
         for name, own in bundles.items():
             (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificate))
         return Proxy(
@@ -130,12 +137,15 @@ def through_node(
         changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
         changed |= {name: str(folder / f"{name}.pem") for name in bundles}
         if exempt is not None:
+            # An index that dpip has not found may well have an http:// URL.
             changed |= dict.fromkeys(_PLAIN_PROXIES, proxy.url)
         if has_pip_proxy:
             changed["PIP_PROXY"] = proxy.url
         if has_routes:
             # pip's cache may have the public page of a private name, from a run without dpip.
             changed["PIP_REFRESH_PACKAGE"] = ":all:"
+        # The command may run dpip again, as in `dpip run -- make`. That one restores the variables,
+        # so that a node which it starts does not depend on this proxy.
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
 
@@ -151,6 +161,7 @@ def in_new_folder(
         # In /tmp, another user could put their own certificates where ours have been.
         return _in_folder_below(parent, prepare)
     except (DiskFull, HomeNotWritable):
+        # A full or read-only home still has packages to serve.
         return _in_folder_below(None, prepare)
 
 
@@ -166,7 +177,9 @@ def _in_folder_below(
             _remove_abandoned(parent)
         folder = Path(tempfile.mkdtemp(prefix="dpip-", dir=parent))
         stack.callback(partial(shutil.rmtree, folder, ignore_errors=True))
+        # The lock shows `_remove_abandoned` of other commands that this proxy still runs.
         stack.callback(try_lock(folder / _IN_USE))
+        # If `prepare` fails, the stack removes the folder. Otherwise the caller does, later.
         return folder, prepare(folder), stack.pop_all().close
 
 
@@ -176,6 +189,7 @@ def _remove_abandoned(parent: Path) -> None:
         with contextlib.suppress(OSError):
             # A new one is not locked yet.
             if folder.stat().st_mtime < time.time() - DAY:
+                # Lock and release it. If its proxy still runs, that raises, and it stays.
                 try_lock(folder / _IN_USE)()
                 shutil.rmtree(folder)
 
@@ -219,6 +233,7 @@ def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, s
     `pip_cert` is the file in pip's configuration.
     """
     own = {name: environ.get(name, "") for name in ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE")}
+    # requests falls back to curl's variable. Once dpip sets the first, it would no longer do so.
     own["REQUESTS_CA_BUNDLE"] = own["REQUESTS_CA_BUNDLE"] or environ.get("CURL_CA_BUNDLE", "")
     # pip prefers its own setting to the others.
     preferred = environ.get("PIP_CERT") or pip_cert
@@ -235,12 +250,18 @@ def proxy_variables(
     """
     changed = dict.fromkeys(_PROXIES, url)
     is_plain = any(scheme == "http" for scheme, *_ in indexes)
-    if is_plain or any(environ.get(name) for name in (*_PLAIN_PROXIES, "ALL_PROXY", "all_proxy")):
-        changed |= dict.fromkeys(_PLAIN_PROXIES, url)
-    is_loopback = any(host in _LOOPBACK for _, host, _ in indexes)
-    return changed | dict.fromkeys(
-        ("NO_PROXY", "no_proxy"), "" if is_loopback else ",".join(_LOOPBACK)
+    has_own_plain_proxy = any(
+        environ.get(name) for name in (*_PLAIN_PROXIES, "ALL_PROXY", "all_proxy")
     )
+    # Plain HTTP is left alone unless an index uses it, or the user has a proxy for it. NO_PROXY is
+    # replaced below, so only dpip's proxy still knows which hosts are exempt from the user's.
+    if is_plain or has_own_plain_proxy:
+        changed |= dict.fromkeys(_PLAIN_PROXIES, url)
+    # Programs reach local servers directly, as in `dpip run -- pytest`. But if an index is on this
+    # machine, such as a devpi at localhost:3141, that would take tools past the node.
+    has_local_index = any(host in _LOOPBACK for _, host, _ in indexes)
+    no_proxy = "" if has_local_index else ",".join(_LOOPBACK)
+    return changed | dict.fromkeys(("NO_PROXY", "no_proxy"), no_proxy)
 
 
 def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
@@ -265,9 +286,12 @@ def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> d
     pip = settings_on(["index-url"], environ)
     if index_root(pip.get("index-url") or "") != f"{node_url}/simple/":
         return {}
+    # pip's files are turned off altogether, so their other settings become variables.
     values = {**pip.values.get("global", {}), **pip.values.get("install", {})}
+    # `dpip setup` has added the node's host to those that the user trusts.
     hosts = values.get("trusted-host", "").split()
     values["trusted-host"] = " ".join(host for host in hosts if host != origin(node_url)[1])
+    # The public index is the default. If it were named, the tools would write it into their files.
     values["index-url"] = "" if index_root(upstream) == index_root(public_index().url) else upstream
     variables = {
         f"PIP_{key.upper().replace('-', '_')}": text for key, text in values.items() if text
@@ -282,6 +306,7 @@ def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
     """
     with Children() as children:
         try:
+            # Open files are passed on for commands such as `dpip install -r <(echo flask)`.
             child = subprocess.Popen(
                 as_in_shell(command, environ), env=dict(environ), close_fds=False
             )
@@ -289,6 +314,7 @@ def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
             raise CommandNotFound(f"cannot run {command[0]}: {error.strerror}") from None
         children.add(child)
         code = child.wait()
+    # Python reports the end by signal N as -N, a shell as 128 + N.
     return code if code >= 0 else 128 - code
 
 
@@ -324,6 +350,9 @@ class Children:
             if number != signal.SIGINT:
                 child.send_signal(number)
             elif not is_in_foreground():
+                # In the foreground, Ctrl-C has reached the child already, and a second interrupt
+                # would break off its clean-up. Here it may have been for dpip alone, as from `kill
+                # -INT`.
                 timer = threading.Timer(INTERRUPT_DELAY, child.send_signal, [number])
                 timer.daemon = True
                 timer.start()
