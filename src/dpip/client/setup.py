@@ -2,6 +2,13 @@
 
 pip gets another index URL. Lock files must not name a node: `pip lock` gets an index of its own for
 that, uv has proxy indexes, poetry a plugin. `config_lines.py` edits the files and restores them.
+
+The functions here decide, and `cli/commands/setup.py` writes. A tool that cannot be set up safely
+is left as it is, with a reason for the user: it still works, and uses the node with `dpip run`.
+
+Two things need care throughout. The files of a project may have come with a repository, so nothing
+in it is run, and none of its links is followed. And `dpip setup` may have run before, so a file is
+judged by what the user has written, which `restore` returns.
 """
 
 from __future__ import annotations
@@ -80,8 +87,10 @@ def changes(
         raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
     found = [_for_pip(scope, folder, environ, url, upstream), *_for_uv(scope, folder, environ, url)]
     if scope == "user":
+        # poetry is set up in the configuration of the user, so only for that scope.
         found += _for_poetry(environ, url)
     for each in found:
+        # Such as /dev/null or a folder, which can be neither edited nor restored.
         if each.path is not None and each.path.exists() and not each.path.is_file():
             yield ConfigChange(each.tool, reason=f"{each.path} is not a regular file")
         elif scope == "project" and each.path is not None and each.path.is_symlink():
@@ -95,6 +104,7 @@ def _for_pip(
     scope: str, folder: Path, environ: Mapping[str, str], url: str, upstream: str
 ) -> ConfigChange:
     if scope == "project":
+        # pip reads no file of a project, but it does read one in its virtual environment.
         environment = project_environment(folder, environ)
         if environment is None:
             return ConfigChange("pip", reason="there is no .venv with pip here")
@@ -105,6 +115,7 @@ def _for_pip(
             # The file that it names may be shared with others, who cannot reach this node.
             reason = "with PIP_CONFIG_FILE, it ignores your own file; use `dpip install`"
             return ConfigChange("pip", reason=reason)
+        # pip has several files for a scope, of which the last takes precedence.
         environment, path = None, files[scope][-1]
     before, parser = restore(read(path)), configparser.RawConfigParser()
     try:
@@ -116,6 +127,7 @@ def _for_pip(
         # The node serves all projects, so it does not take its upstream from this one.
         reason = f"{path} names another index than the node's; use `dpip install`"
         return ConfigChange("pip", reason=reason)
+    # `changes` has checked the variables, but pip may also have a proxy in its configuration.
     if problem := proxy_problem(environ, url, pip_settings(environment, environ)):
         return ConfigChange("pip", reason=problem)
     values = {"index-url": f"{url}/simple/"}
@@ -123,6 +135,8 @@ def _for_pip(
         # Otherwise pip refuses other machines, and caches nothing.
         trusted = parser.get("global", "trusted-host", fallback="").split()
         values["trusted-host"] = " ".join(dict.fromkeys([*trusted, urlsplit(url).hostname or ""]))
+    # `pip lock` writes down the links of its index, and reads the section [lock]. The index there
+    # has upstream's links, so that the lock file works on other machines.
     text = add_more(add(before, "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
     return ConfigChange("pip", path, text)
 
@@ -130,7 +144,11 @@ def _for_pip(
 def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
     """Return the environment of a project, if it has pip: `.venv`, else the active one."""
     own = folder / ".venv"
-    for found in filter(None, (str(own) if is_ours(own) else None, environ.get("VIRTUAL_ENV"))):
+    # dpip writes into the environment, so it does not take a `.venv` of another user.
+    candidates = [str(own)] if is_ours(own) else []
+    if active := environ.get("VIRTUAL_ENV"):
+        candidates.append(active)
+    for found in candidates:
         python = environment_program(found)
         if python.exists() and pip_of(python):
             return Path(found)
@@ -145,15 +163,21 @@ def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSet
     """
     found = ask_pip(environment_python(environ), environ)
     named = environ.get("PIP_CONFIG_FILE")
+    # With PIP_CONFIG_FILE=/dev/null, pip reads no file at all.
     if environment is None or named == os.devnull:
         return found
     values = {section: dict(each) for section, each in found.values.items()}
-    for path in (environment / PIP_FILE, *([Path(named)] if named else ())):
+    paths = [environment / PIP_FILE]
+    if named:
+        # `found` has this file already, but it also takes precedence over that of the environment.
+        paths.append(Path(named))
+    for path in paths:
         parser = configparser.RawConfigParser()
         with suppress(OSError, configparser.Error):
             parser.read_string(read(path))
         for section in parser.sections():
             for key, value in parser.items(section):
+                # pip also accepts `index_url` and `--index-url` for `index-url`.
                 values.setdefault(section, {})[key.replace("_", "-").removeprefix("--")] = value
     return PipSettings(values)
 
@@ -161,6 +185,8 @@ def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSet
 def _for_uv(
     scope: str, folder: Path, environ: Mapping[str, str], url: str
 ) -> Iterator[ConfigChange]:
+    # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
+    # field"). So one old uv anywhere on PATH is enough to leave the file alone.
     if (old := next((uv for uv in uv_programs(environ) if uv.is_too_old), None)) is not None:
         reason = (
             f"{old.name} could not read the settings: update it to {FIRST_UV_TEXT} or later, or"
@@ -171,7 +197,10 @@ def _for_uv(
     path = uv_file(scope, folder, environ)
     if scope == "project":
         settings = table(read_toml(folder / "pyproject.toml"), "tool", "uv").keys() - _PROJECT_KEYS
-        if settings or (path.exists() and restore(read(path))):
+        has_own_file = path.exists() and restore(read(path))
+        # A new uv.toml would make uv ignore the settings in pyproject.toml. And one that the
+        # project has already is probably committed, so it must not name a node of this machine.
+        if settings or has_own_file:
             reason = "this project has settings for uv; use `dpip setup --user` or `dpip run -- uv`"
             yield ConfigChange("uv", reason=reason)
             return
@@ -179,6 +208,7 @@ def _for_uv(
     try:
         tomllib.loads(text)
     except ValueError:
+        # TOML allows a key only once, and the file has one of ours, as with `[[index]]`.
         yield ConfigChange("uv", reason=f"{path} names indexes itself; use `dpip run -- uv`")
         return
     yield ConfigChange("uv", path, text)
@@ -227,6 +257,8 @@ def _ignored_by_git(path: Path) -> Iterator[ConfigChange]:
     """Yield the change by which git ignores a file in this clone only."""
     if (git := find_program("git")) is None:
         return
+    # Unlike .gitignore, info/exclude is not committed. Only git knows where it is: in a worktree,
+    # `.git` is no folder. Its patterns start at the top of the clone, hence the prefix.
     command = [git, "-C", str(path.parent), "rev-parse", "--show-prefix", "--git-path"]
     done = subprocess.run([*command, "info/exclude"], capture_output=True, check=False)
     if done.returncode == 0:
@@ -248,6 +280,7 @@ def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
     try:
         tomllib.loads(text)
     except ValueError:
+        # As for uv: the new key collides with what the file has.
         reason = f"{path} has settings for plugins; use `dpip run -- poetry`"
         yield ConfigChange("poetry", reason=reason)
         return
@@ -262,6 +295,7 @@ def poetry_file(environ: Mapping[str, str]) -> Path:
 
 def has_mirror_plugin(program: Path) -> bool:
     """Return whether the environment of a poetry has the plugin for mirrors."""
+    # pipx puts a link on PATH, which leads to `bin/poetry` in the environment.
     root = program.resolve().parent.parent
     places = ("lib/python*/site-packages", "Lib/site-packages")
     return any(any(root.glob(f"{place}/poetry_plugin_pypi_mirror*")) for place in places)
@@ -272,6 +306,8 @@ def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iter
     pip = pip_settings(project_environment(folder, environ), environ)
     for found in (plain_pip(pip, node_url), *_other_tools(folder, environ, node_url)):
         problem = proxy_problem(environ, node_url, pip if found.tool == "pip" else None)
+        # A tool that is set up still misses the node if it sends its requests to a proxy, to which
+        # 127.0.0.1 is another machine.
         if found.uses_node and problem:
             yield PlainTool(found.tool, uses_node=False, reason=problem)
         else:
@@ -285,6 +321,8 @@ def _other_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Ite
             continue
         if tool == "uv":
             documents = [*uv_documents(folder, environ).values()]
+            # An old uv that was installed after `dpip setup` stops at the settings. That is
+            # reported first, even if the shell runs a newer one.
             broken = filter(None, (broken_uv(uv, documents) for uv in uv_programs(environ)))
             yield next(broken, None) or plain_uv(documents, environ, node_url)
         elif tool == "poetry":
