@@ -2,6 +2,14 @@
 
 pip gains options, so those are listed that are known to be safe. They count wherever pip reads
 them: on its command line, in variables, in its configuration and in requirements files.
+
+pip is not always the command itself. It may be a part of it, as in `uv run pip install six` or
+`sh -c 'pip install six'`, or be started by a program that dpip cannot see into, such as `make`.
+Arguments are checked for each pip that can be found, and settings for any command that may run one.
+
+This is no parser of pip's command line: it does not know which options take a value. So where a
+word can be read in two ways, it takes the one that reports an option. The caller decides what
+follows (`cli/commands/pip.py`).
 """
 
 from __future__ import annotations
@@ -48,6 +56,7 @@ BYPASSES = {
 }
 """The others, with their hints."""
 _SAFE_LETTERS = re.compile(r"-[hIlqUuVv]*(?:[Ccdefiortw].*)?", re.DOTALL)
+"""Short options such as `-qUr FILE`: flags, then perhaps one that takes the rest as its value."""
 _FOR_BUILDS = frozenset(
     {"-C", "--config-settings", "--build-option", "--global-option", "--install-option"}
 )
@@ -83,7 +92,10 @@ def unsafe_options(
         return []
     found = [option for words in pips if not _is_local(words) for option in _in_arguments(words)]
     found += _in_settings(pips, folder, environ)
-    for text in read_files(command, folder, environ).texts if pips else ():
+    # These files include those that others name with -r. Options are on lines that begin with a
+    # dash, up to any comment.
+    texts = read_files(command, folder, environ).texts if pips else ()
+    for text in texts:
         for line in re.findall(r"(?m)^[ \t]*(-[^#\n]*)", text):
             names = re.findall(r"(?<!\S)--([\w-]+)", line)
             found += [PipOption(name, f"--{name} in a requirements file") for name in names]
@@ -94,6 +106,7 @@ def first_unknown(
     options: Sequence[PipOption], command: Sequence[str], environ: Mapping[str, str]
 ) -> PipOption | None:
     """Return the first of these options that pip may obey. Raises PipMissing."""
+    # An argument is certainly meant for pip.
     if argument := next((option for option in options if option.is_argument), None):
         return argument
     # Other programs have variables such as PIP_VERSION, so only pip can tell which are its own.
@@ -108,18 +121,32 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
     if package_tool(command) == "pip":
         yield command
         return
+    # A word with spaces may be a script, as in `sh -c 'cd app && pip install six'`.
     scripts = [word for word in command if len(word.split()) > 1]
     for words in (command, *(each for script in scripts for each in _shell_commands(script))):
-        starts = (at for at in range(len(words)) if package_tool(words[at:]) == "pip")
-        at = next((at for at in starts if words[at - 1] not in {"--with", "--from"}), len(words))
-        # `uv pip` is a command of uv, and `npm install pip` is none of pip.
-        is_of_uv = any(Path(word).stem == "uv" for word in words[:at]) and "run" not in words[:at]
-        if not is_of_uv and not _COMMANDS.isdisjoint(words[at:]):
-            yield words[at:]
+        if pip := _pip_among(words):
+            yield pip
         for before, word in pairwise(("", *words)):
             name, _, value = word.partition("=")
-            if before in _FOR_PIP or name in _FOR_PIP:
-                yield ["pip", *(word if before in _FOR_PIP else value).split()]
+            if before in _FOR_PIP:
+                # pip-compile --pip-args '--retries 1'
+                yield ["pip", *word.split()]
+            elif name in _FOR_PIP:
+                # pipenv sync --extra-pip-args=--pre
+                yield ["pip", *value.split()]
+
+
+def _pip_among(words: Sequence[str]) -> Sequence[str]:
+    """Return the command of pip at the end of another, as in `timeout 60 pip install six`."""
+    starts = (at for at in range(len(words)) if package_tool(words[at:]) == "pip")
+    # In `uv run --with pip pip install six`, the first `pip` is a package.
+    start = next((at for at in starts if words[at - 1] not in {"--with", "--from"}), len(words))
+    before, pip = words[:start], words[start:]
+    if any(Path(word).stem == "uv" for word in before) and "run" not in before:
+        return ()  # `uv pip install` is a command of uv, with options of its own
+    if _COMMANDS.isdisjoint(pip):
+        return ()  # `npm install pip --save` runs no pip, and `pip show` asks no index
+    return pip
 
 
 def _shell_commands(text: str) -> list[list[str]]:
@@ -128,17 +155,22 @@ def _shell_commands(text: str) -> list[list[str]]:
         # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
         outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"
         return _shell_commands(outer) + _shell_commands(inner[1] or inner[2] or "")
+    # A newline ends a command like `;`, unless a backslash continues the line. `#` starts no
+    # comment here, because it also occurs in URLs.
     lexer = shlex.shlex(text.replace("\\\n", ""), posix=True, punctuation_chars=";&|()\n")
     lexer.whitespace, lexer.whitespace_split, lexer.commenters = " \t\r", True, ""
     try:
         words = list(lexer)
     except ValueError:
+        # A quote is not closed. The word may be no script at all, but a text such as "it's done".
         words = text.split()
+    # The lexer joins adjacent punctuation, so `(a); b` has the word `);`.
     groups = groupby(words, lambda word: bool(re.fullmatch(r"[;&|\n]+", word.strip("()"))))
     return [list(group) for is_separator, group in groups if not is_separator]
 
 
 def _is_local(words: Sequence[str]) -> bool:
+    """Return whether a command of pip certainly asks no index."""
     # Either word may be a value, as in `pip --log show install six`.
     return _COMMANDS.isdisjoint(words) and not _LOCAL_COMMANDS.isdisjoint(words)
 
@@ -147,9 +179,12 @@ def _in_arguments(words: Sequence[str]) -> Iterator[PipOption]:
     # The options before the word that names pip are Python's.
     start = next((at for at in range(len(words)) if package_tool(words[: at + 1]) == "pip"), 0)
     for before, word in pairwise(words[start:]):
-        # `before` may be a value itself, as in `--log -C --proxy=URL`, so a bypass always counts.
-        is_for_build = before in _FOR_BUILDS and not word.startswith(("--pro", "--no-pro"))
-        if is_for_build or not word.startswith("-") or _SAFE_LETTERS.fullmatch(word):
+        if not word.startswith("-") or _SAFE_LETTERS.fullmatch(word):
+            continue
+        # In `-C --build-option=x`, the second word is for the build backend. But `before` may be a
+        # value itself, as in `--log -C --proxy=URL`, so what looks like a bypass always counts.
+        looks_like_bypass = word.startswith(("--pro", "--no-pro"))
+        if before in _FOR_BUILDS and not looks_like_bypass:
             continue
         shown = word.partition("=")[0]
         name = shown.removeprefix("--")
@@ -162,25 +197,34 @@ def _in_arguments(words: Sequence[str]) -> Iterator[PipOption]:
 def _in_settings(
     pips: Sequence[Sequence[str]], folder: Path, environ: Mapping[str, str]
 ) -> list[PipOption]:
+    """Return the options in pip's configuration files and variables."""
     pythons = [python for words in pips for python in _pythons(words, environ)]
     # Any other command may start the pip of the project.
-    places = [*map(environment_of, pythons)] or [folder / ".venv"]
-    own_files = [place / PIP_FILE for place in places]
+    environments = [*map(environment_of, pythons)] or [folder / ".venv"]
+    own_files = [environment / PIP_FILE for environment in environments]
+    # With this option pip ignores its variables, including the PIP_PROXY that dpip sets.
     is_isolated = any("--isolated" in words for words in pips)
+
+    def is_proxy_replaced(path: Path) -> bool:
+        """Return whether dpip overrides the `proxy` in a file, which is then no bypass."""
+        if is_isolated:
+            return False
+        # dpip sets PIP_PROXY only if it has found a proxy in pip's settings. It may miss that of
+        # an environment which is not active, as with `pip --python env install six`.
+        return path not in own_files or _has_proxy(environ)
+
     found: dict[str, tuple[str, str]] = {}
     if environ.get("PIP_CONFIG_FILE") != os.devnull:  # that turns all files off
         for path in (*configuration(None, environ), *own_files):
             for name, value in _in_file(path):
-                # PIP_PROXY replaces a proxy that dpip has found. It may miss an environment's own.
-                if (
-                    name != "proxy"
-                    or is_isolated
-                    or (path in own_files and not _has_proxy(environ))
-                ):
-                    found.setdefault(name, (value, f"{name} in {path}"))
-    for variable, value in () if is_isolated else environ.items():
-        if variable.startswith("PIP_") and value and variable not in _HANDLED:
-            found[_name(variable.removeprefix("PIP_"))] = value, variable
+                if name == "proxy" and is_proxy_replaced(path):
+                    continue
+                found.setdefault(name, (value, f"{name} in {path}"))
+    if not is_isolated:
+        # Variables override files: PIP_NO_PROXY_ENV=0 turns off what pip.conf has turned on.
+        for variable, value in environ.items():
+            if variable.startswith("PIP_") and value and variable not in _HANDLED:
+                found[_name(variable.removeprefix("PIP_"))] = value, variable
     return [PipOption(name, shown) for name, (value, shown) in found.items() if _is_on(name, value)]
 
 
@@ -199,6 +243,7 @@ def _in_file(path: Path) -> Iterator[tuple[str, str]]:
 
 
 def _name(key: str) -> str:
+    """Return the option that a key stands for; pip takes `NO_PROXY_ENV` for `no-proxy-env`."""
     return key.lower().replace("_", "-").removeprefix("--")
 
 
@@ -213,4 +258,5 @@ def _pythons(words: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]
         yield environment_program(environment_of(Path(program).absolute()))
     for named in filter(None, (*option_values(words, "--python"), environ.get("PIP_PYTHON"))):
         path = Path(named).absolute()
+        # `--python` takes the folder of an environment as well as a program.
         yield environment_program(path) if path.is_dir() else path
