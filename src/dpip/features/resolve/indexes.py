@@ -2,6 +2,13 @@
 
 The default index is the configured one (`index_url`), else pip's, or what the home's node has in
 its place. pip's extra indexes, --find-links and connections are kept.
+
+A resolve needs no node, and starting one takes time. So the node is used for two reasons only:
+
+- The home has rules, such as blocks or private packages. Then the result would be wrong without the
+  node, and a node that does not start is an error.
+- The home has stored packages. Then the node only saves downloads, or answers offline, and a node
+  that does not start is a warning.
 """
 
 from __future__ import annotations
@@ -84,6 +91,8 @@ def with_connection_options(
         path = Path(options.cert).expanduser().absolute()
         if not path.exists():
             raise UsageError(f"--cert {options.cert}: no such file or directory")
+        # The file is trusted in addition to the others. Its path is absolute because the node may
+        # have to read it, and has another working directory.
         connection = connection._replace(certificates=(str(path), *connection.certificates))
     return connection
 
@@ -91,14 +100,20 @@ def with_connection_options(
 def index_config(options: ResolveOptions, inputs: Inputs, default: DefaultIndex) -> IndexConfig:
     """Return the indexes to read, and how to connect to them. Raises UsageError."""
     main = options.index_url or inputs.index_url
-    without = options.no_index or inputs.no_index
+    no_index = options.no_index or inputs.no_index
     extra = [*options.extra_index_url, *inputs.extra_index_urls]
     find_links = [*options.find_links, *inputs.find_links]
-    if not main and not without:
+    if not main and not no_index:
+        # pip's configuration counts only as a whole. A command that names its index gets neither
+        # the extra indexes nor the links of pip.conf.
         main = default.index_url
         extra += default.extra_index_urls
         find_links += default.find_links
-    indexes = () if without else (*extra, *([main] if main else []))
+    indexes: list[str] = []
+    if not no_index:
+        # The first index that has a project provides it. The main one is often public, and comes
+        # last so that a stranger's project there does not replace one of an extra index.
+        indexes = [*extra, main] if main else extra
     if not indexes and not find_links:
         raise UsageError("no index configured", hint="use --index-url")
     return IndexConfig(
@@ -125,12 +140,14 @@ def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
         key, equals, value = text.partition("=")
         if not equals:
             raise UsageError(f"invalid setting {text!r}", hint="write it as KEY=VALUE")
+        # As in pip, the backend gets a text for a key that is given once, and else a list.
         before = settings.get(key, [])
         values = [*before, value] if isinstance(before, list) else [before, value]
         settings[key] = values if len(values) > 1 else value
-    python = (
-        str(target_python(os.environ) or environment_python()) if options.no_build_isolation else ""
-    )
+    python = ""
+    if options.no_build_isolation:
+        # The build then needs the packages of the user's environment, so it runs in that Python.
+        python = str(target_python(os.environ) or environment_python())
     return BuildOptions(tuple(inputs.build_constraints), settings, python)
 
 
@@ -160,11 +177,17 @@ def way_to_indexes(
     if not (config.indexes or inputs.sources or has_urls):
         return direct
     loaded = settings.load()
-    # An index that the command names needs the node only for its rules, or offline for its store.
-    node = default.node if default else _optional_node(loaded, options, for_store=options.offline)
+    if default is not None:
+        node = default.node
+    else:
+        # An index that the command names needs the node only for its rules, or offline for its
+        # store.
+        node = _optional_node(loaded, options, for_store=options.offline)
     if node is None:
         return direct
     has_rules = _has_rules(loaded)
+    # The user wants extra indexes to be reached directly. But the resolver has one connection for
+    # all its indexes: either all go through the node, or none does.
     if not loaded.cache_extra_indexes:
         urls = [*config.indexes, *(source.index for source in inputs.sources if source.index)]
         known = node.answers_for()
@@ -184,8 +207,11 @@ def _optional_node(
     loaded: Settings, options: ResolveOptions, *, for_store: bool
 ) -> HomeNode | None:
     """Return the home's node if it has rules; with `for_store`, also if it may have packages."""
+    # A node that is running may have been started with settings that are in no file, such as
+    # `--index-url`. So it is not passed over in silence either.
     is_needed = _has_rules(loaded) or (for_store and read_record(loaded.home) is not None)
-    if not (is_needed or (for_store and Home(loaded.home).catalog.is_file())):
+    may_have_packages = for_store and Home(loaded.home).catalog.is_file()
+    if not (is_needed or may_have_packages):
         return None
     from dpip.client.own_proxy import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
     from dpip.features.team.status import ensure_current  # noqa: PLC0415 - the same
@@ -242,6 +268,7 @@ def local_files(find_links: tuple[str, ...]) -> list[str] | None:
         return []
     paths: list[Path] = []
     for place in find_links:
+        # Nothing on this machine shows whether that page has changed, so no result is cached.
         if place.startswith(("http://", "https://")):
             return None
         path = local_path(place)

@@ -1,4 +1,12 @@
-"""Turns the options of a resolve, and the files that they name, into a request for the resolver."""
+"""Turns the options of a resolve, and the files that they name, into a request for the resolver.
+
+There are two steps. `read_inputs` reads everything once, and chooses the indexes (`indexes.py`).
+`make_request` then adds the target environment. It is a step of its own because `dpip pack` makes
+several requests from the same inputs, and because the first pages can be fetched in between.
+
+Many things can be said both by an option and in a file, such as `--index-url` in requirements.txt
+or `exclude-newer` in pyproject.toml. Lists are joined, and for a single value the option wins.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +60,8 @@ class CommandInputs(msgspec.Struct, frozen=True):
         given = [each.requirement for each in inputs.requirements]
         if any(each.url for each in given):
             return []  # A project that is not read yet may have a source for any of them.
+        # A marker may be false, an excluded name is never looked up, and a name with a source must
+        # not be sent to any other index.
         plain = [
             each.name for each in given if not each.marker and each.name not in inputs.excluded
         ]
@@ -64,12 +74,9 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     Warns of what is ignored. Raises UsageError with the file and line.
     """
     inputs = _inputs(options)
-    if not (
-        inputs.requirements
-        or options.requirements
-        or options.group
-        or options.requirements_from_script
-    ):
+    # An empty file or group is no mistake, and has an empty solution.
+    names_files = options.requirements or options.group or options.requirements_from_script
+    if not (inputs.requirements or names_files):
         raise UsageError(
             "no requirements given", hint="give a name such as flask, or a file with -r"
         )
@@ -78,7 +85,8 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     for line in dict.fromkeys(inputs.warnings):
         options.warn(line)
     config = index_config(options, inputs, default)
-    is_default = not (options.index_url or options.no_index or inputs.index_url or inputs.no_index)
+    names_index = options.index_url or options.no_index or inputs.index_url or inputs.no_index
+    is_default = not names_index
     node, proxy = way_to_indexes(options, inputs, config, default if is_default else None)
     uses_upstream = node is not None and is_default and default.is_upstream
     return CommandInputs(inputs, msgspec.structs.replace(config, proxy=proxy), node, uses_upstream)
@@ -87,12 +95,20 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
 def make_request(given: CommandInputs, options: ResolveOptions) -> ResolveRequest:
     """Return the request for the solver. Options take precedence over the settings in files."""
     found = to_request(given.inputs, target_of(options, options.python_version))
+    exclude_newer = options.exclude_newer
+    if exclude_newer is None:  # not `or`, because 0 is a time too
+        exclude_newer = found.exclude_newer
+    # A project's `environments` and `required-environments` are about a lock file for all
+    # platforms. They mean nothing to a solution for a single one.
+    environments: tuple[str, ...] = ()
+    required_environments = tuple(options.required_environment)
+    if options.universal:
+        environments = tuple(given.inputs.environments)
+        required_environments += tuple(given.inputs.required_environments)
     return msgspec.structs.replace(
         found,
         resolution=options.resolution or found.resolution,
-        exclude_newer=found.exclude_newer
-        if options.exclude_newer is None
-        else options.exclude_newer,
+        exclude_newer=exclude_newer,
         exclude_newer_packages={
             **found.exclude_newer_packages,
             **dict(options.exclude_newer_package),
@@ -102,11 +118,8 @@ def make_request(given: CommandInputs, options: ResolveOptions) -> ResolveReques
         no_dependencies=options.no_deps,
         universal=options.universal,
         requires_python=_pythons(options),
-        environments=tuple(given.inputs.environments) if options.universal else (),
-        required_environments=(
-            *options.required_environment,
-            *(given.inputs.required_environments if options.universal else ()),
-        ),
+        environments=environments,
+        required_environments=required_environments,
     )
 
 
@@ -119,7 +132,9 @@ def target_of(options: ResolveOptions, python: str | None) -> Target:
 def _pythons(options: ResolveOptions) -> str:
     """Return the lower bound of a universal solution if it has a patch version, else nothing."""
     written = str(options.python_version or "").removesuffix("+")
-    return f">={written}" if options.universal and written.count(".") > 1 else ""
+    # `--python-version 3.9.2` leaves out 3.9.0, and so admits releases that need `>=3.9.2`.
+    has_patch_version = written.count(".") > 1
+    return f">={written}" if options.universal and has_patch_version else ""
 
 
 def _inputs(options: ResolveOptions) -> Inputs:
@@ -131,6 +146,8 @@ def _inputs(options: ResolveOptions) -> Inputs:
     inputs.no_sources += [ALL] if options.no_sources else []
     inputs.excluded += map(_name_to_exclude, options.exclude)
     for text in options.requirement:
+        # `requirements.txt` is also a valid name of a project. If the user has forgotten -r, it
+        # would be looked up on the index, where anybody may own it.
         if text.endswith((".txt", ".in", ".toml")) and Path(text).is_file():
             raise UsageError(f"{text} is a file, not a package", hint=f"use -r {text}")
         reader.add_requirement(text, origin=options.origin)
@@ -143,6 +160,8 @@ def _inputs(options: ResolveOptions) -> Inputs:
 
 
 def _limits(paths: Iterable[str], files: ProjectFiles) -> list[UserRequirement]:
+    """Return the lines of files with overrides or build constraints."""
+    # A reader of their own keeps them out of the requirements and constraints of the command.
     reader = ProjectReader(files, Path.cwd(), os.environ)
     for path in paths:
         reader.add_requirements_file(path, constraints=True)
@@ -169,6 +188,7 @@ def _add_files(options: ResolveOptions, reader: ProjectReader) -> None:
 
 def _name_to_exclude(text: str) -> str:
     named = requirement.parse(text)
+    # `--exclude "flask<3"` would exclude all of flask, which is not what it seems to say.
     if named != Requirement(named.name):
         raise UsageError(f"--exclude needs the name of a package, not {text!r}")
     return named.name
@@ -176,18 +196,23 @@ def _name_to_exclude(text: str) -> str:
 
 def _choose(options: ResolveOptions, inputs: Inputs) -> None:
     """Apply the format and release options. Those in files are applied later, as in pip."""
+    # Each option has an opposite, from whose list it removes its names. So with `--no-binary :all:
+    # --only-binary numpy`, numpy alone comes as a wheel.
     choose = requirements_txt.apply_names
     for value in options.no_binary:
         choose(value, inputs.no_binary, inputs.only_binary)
     for value in options.only_binary:
         choose(value, inputs.only_binary, inputs.no_binary)
-    for value in (*options.all_releases, *([ALL] if options.pre else [])):
+    for value in options.all_releases:
         choose(value, inputs.all_releases, inputs.only_final)
+    if options.pre:
+        choose(ALL, inputs.all_releases, inputs.only_final)
     for value in options.only_final:
         choose(value, inputs.only_final, inputs.all_releases)
 
 
 def _check_python(options: ResolveOptions, path: str, requires_python: str) -> None:
+    """Raise UsageError if a project or script does not support the Python to resolve for."""
     asked = target(options.python_version, None)
     if not asked.admits_python(requires_python):
         raise UsageError(
