@@ -83,16 +83,23 @@ def prefetch(
         # What a build needs is known only when its source archive is here.
         while True:
             plans = [planner.plan(task) for task in tasks]
+            # A file that has failed is not tried again, or this loop would never end.
             files = {file.url: file for plan in plans for file in plan.files if file not in failed}
+            # Before the download, so that the size limit does not remove the first files to make
+            # room for the last.
             if not dry_run:
                 keep(plans)
             missing = stored.missing(by_filename(files.values()))
             if dry_run or not missing:
                 break
+            # pip's cache saves downloads, but only for the node's own index. Files of other indexes
+            # may be for the owner alone, and only the node marks them so.
             own = stored.indexes.own
             result.imported += own.import_cached([x for x in missing if stored.for_file(x) is own])
             missing = stored.missing(missing)
             errors = client.download(missing)
+            # The node also sends files that it cannot keep, as on a full disk. So the store is
+            # asked again; an error of the download is the better reason, if there is one.
             failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
             result.files += [file for file in missing if file not in failed]
         result.needed = [

@@ -92,6 +92,7 @@ class PrefetchClient:
             config = IndexConfig(
                 tuple(map(self._with_login, indexes)),
                 logins=tuple(map(self._with_login, sources)),
+                # Every page must be requested, so that the node stores it.
                 refresh=True,
                 connection=self._proxy.connection,
                 may_build=False,
@@ -140,8 +141,11 @@ class PrefetchClient:
                 done[file] = 0
                 try:
                     with transports[file].send(Request(file.url)) as response:
+                        # The node has answered, as for a blocked file, and would say the same
+                        # again.
                         if response.status != 200:
                             return _reason(response)
+                        # The bytes are only counted: it is the node that stores the file.
                         for chunk in response.chunks():
                             done[file] += len(chunk)
                             self._loading(total, sum(done.values()), file.filename)

@@ -1,7 +1,17 @@
 """Chooses the files that pip, uv, poetry and pdm would install.
 
 With a node, `Planner` reads the pages of the index; without one it sees only what the home has, as
-an offline node does.
+an offline node does. So `dpip prefetch` and its `--check` choose by the same code.
+
+A locked package needs only its page, from which one file is chosen. Requirements without a lock
+file are resolved. If a chosen file is a source archive, the install will build it, and the
+requirements of that build are resolved in turn. They are written inside the archive, so a plan is
+complete only once its source archives are stored; `fetch.py` plans again after each download.
+
+Nothing here raises for a single package, because the others are still worth fetching. A *problem*
+is what the install is known to lack. A *doubt* is a reason why the tool may need more than the plan
+has, and makes the answer "unknown" rather than "ready". So where a function returns a result or a
+`str`, the text says why there is no result.
 """
 
 from __future__ import annotations
@@ -84,7 +94,11 @@ class Planner:
                 plan.files.add(found)
         waiting = [*self._newer_than_linked(task, formats), *needs.requests]
         built, locked = set[CandidateFile](), set(plan.files)
-        indexes, names = self._indexes(needs, solved=True), {each.name for each, _ in needs.linked}
+        indexes = self._indexes(needs, solved=True)
+        # The names that the tool will look up on its indexes.
+        names = {each.name for each, _ in needs.linked}
+        # The first round solves the requirements of the project. Each later one solves those for
+        # building the source archives that the round before has chosen.
         while True:
             for alternatives in waiting:
                 pins = self._add_solution(alternatives, indexes, plan)
@@ -93,8 +107,10 @@ class Planner:
                 plan.doubts += needs.beyond_linked(_required_by(pins, task.target))
                 # The last request is that of the project; those before it are for builds.
                 if needs.universal is not None and needs.requests[-1:] == [alternatives]:
+                    # One reason is enough to make the answer "unknown".
                     plan.doubts += islice(_differs_elsewhere(alternatives[0], pins, needs), 1)
             sources = {file for file in plan.files - built if file.kind == "sdist"}
+            # What an archive needs for its build cannot be read before it is stored.
             sources.difference_update(self._stored.missing(sources))
             if not sources:
                 plan.doubts += self._unanswered(sorted(names), indexes)
@@ -117,12 +133,17 @@ class Planner:
                     yield min(wheels, key=lambda file: file.upload_time or 0)
 
     def _indexes(self, needs: Needs, locked_to: str = "", *, solved: bool = False) -> IndexOrder:
-        """Return the indexes to ask."""
+        """Return the indexes to ask.
+
+        `locked_to` is the index that a lock file names for a package, which is then the only one.
+        `solved` is for requirements that are resolved, which include those of builds.
+        """
         stored = self._stored
         if index_root(locked_to):
             return IndexOrder((stored.index_at(locked_to),))
         named = (*needs.indexes, *(needs.build_indexes if solved else ()))
         last = stored.index_at(needs.default_index)
+        # The others have no pages of their own in the store, as without `cache_extra_indexes`.
         relayed = [url for url in named if url in stored.relayed]
         if last == OWN:
             # It stands for upstream, which must not be asked before the other indexes as well.
@@ -139,11 +160,14 @@ class Planner:
         for (wanted, version), (_, page) in zip(linked, pages, strict=True):
             if isinstance(page, str):
                 continue
+            # With demo 1.0 in a folder of wheels and demo 2.0 on the index, pip takes 2.0, and
+            # offline it needs that file. The first newer release that it can install is requested.
             newer = (each for each in page.versions if Version(each) > Version(version))
             for release in SpecifierSet(wanted.specifier).filter(newer):
                 file = _choose(LockedPackage(wanted.name, release), page, task.target, formats)
                 if not isinstance(file, str) and file.yanked is None:
                     given = UserRequirement(replace(wanted, specifier=f"=={release}"))
+                    # The other wheels of --find-links may be on no index at all.
                     others = [each.name for each, _ in linked if each.name != wanted.name]
                     yield (to_request(Inputs([given], excluded=others), task.target),)
                     break
@@ -157,6 +181,8 @@ class Planner:
         names = [name for name in names if self._stored.routes.source_of(name) == DEFAULT_SOURCE]
         if self._node is not None:
             self._node.wait_for_pages()
+        # pip gets some names from another source whichever index it asks, so the index need not
+        # have answered for them.
         if indexes.has_other_sources:
             names = list(filterfalse(self._stored.indexes.own.has_other_source, names))
         *extra, last = indexes.urls
@@ -173,6 +199,8 @@ class Planner:
         lacks_answer = partial(filterfalse, partial(self._stored.has_answer, index))
         names = list(lacks_answer(names))
         if self._node is not None and names:
+            # The pages are not needed here, but the node stores them as they pass. All requests are
+            # started first, and then waited for.
             self._node.resolver((index,)).facts.prefetch(names)
             for name in names:
                 self._node.page(name, (index,))
@@ -218,14 +246,22 @@ class Planner:
 
         A part without a solution is solved line by line, so that the other lines are fetched.
         """
-        found = [(alternatives[0], self._solve(alternatives[0], indexes))]
-        if isinstance(found[0][1], str) and len(alternatives) > 1:
-            found = [(request, self._solve(request, indexes)) for request in alternatives[1:]]
-        solutions = []
+        whole, *parts = alternatives
+        found = [(whole, self._solve(whole, indexes))]
+        if isinstance(found[0][1], str) and parts:
+            # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
+            found = [(request, self._solve(request, indexes)) for request in parts]
+        solutions: list[Solution | str] = []
         for request, solution in found:
-            lines = self._by_line(request, indexes) if isinstance(solution, str) else []
-            # Their reasons name what is missing; without any, the lines contradict each other.
-            solutions += lines if any(isinstance(x, str) for x in lines) else [*lines, solution]
+            if not isinstance(solution, str):
+                solutions.append(solution)
+                continue
+            lines = self._by_line(request, indexes)
+            solutions += lines
+            # A line that fails alone has a reason that names what is missing. If none does, the
+            # lines contradict each other, and only the reason of the whole says so.
+            if not any(isinstance(each, str) for each in lines):
+                solutions.append(solution)
         pins = [pin for each in solutions if not isinstance(each, str) for pin in each.pins]
         plan.files |= {pin.file for pin in pins}
         reasons = (each for each in solutions if isinstance(each, str))
@@ -236,16 +272,23 @@ class Planner:
         """Return why some requirements have no solution, and the solutions of the others."""
         if not 1 < len(request.requirements) <= MAX_LINES:
             return []
+        # One line does not have the hashes of its dependencies, which are on other lines.
         alone = [
             self._solve(replace(request, requirements=(each,), require_hashes=False), indexes)
             for each in request.requirements
         ]
         failed = [each for each in alone if isinstance(each, str)]
         good = [
-            x for x, y in zip(request.requirements, alone, strict=True) if not isinstance(y, str)
+            requirement
+            for requirement, solution in zip(request.requirements, alone, strict=True)
+            if not isinstance(solution, str)
         ]
+        # Together, the good lines may need other versions than each does alone, and those are the
+        # ones that the install takes once the bad lines are corrected.
         together = self._solve(replace(request, requirements=tuple(good)), indexes)
-        return alone if isinstance(together, str) else [*failed, together]
+        if isinstance(together, str):
+            return alone
+        return [*failed, together]
 
     def _solve_through(
         self, node: PrefetchClient, request: ResolveRequest, indexes: IndexOrder
@@ -270,6 +313,7 @@ class Planner:
                     found = run_session(request, stored, _no_fetch, with_hints=False)
                 else:
                     found = self._solve_through(self._node, request, indexes)
+                # The last line of an explanation is its conclusion.
                 solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
             except DpipError as error:
                 solved = in_one_line(error)
@@ -291,12 +335,15 @@ def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Need
     for pin in pins:
         wanted += [(each, extra) for each in pin.record.requires for extra in ("", *pin.extras)]
     for each, extra in wanted:
+        # Such as `colorama; os_name == "nt"` on Linux: `uv sync` makes a lock file first, and needs
+        # the metadata of colorama for that.
         marker = algebra.given_extra(algebra.from_text(each.marker), extra)
         if algebra.is_possible(marker) and not request.target.matches(each.marker, extra):
             yield f"{reason} {each.name}"
     with suppress(InvalidSpecifier):
         allowed = SpecifierSet(needs.universal or f">={request.target.python}")
-        # `3.N.99` stands for the last release of a version.
+        # The lock file must also hold for the oldest Python of the project, which a pin for this
+        # one may not support. `3.N.99` stands for the last release of a version.
         versions = list(allowed.filter(f"3.{number}.99" for number in range(30)))[:1]
         for pin in pins:
             if not all(each in SpecifierSet(pin.record.requires_python) for each in versions):
