@@ -1,48 +1,45 @@
-"""Fetches what projects need to be installed offline; `readiness.py` says if that is enough.
+"""Chooses the files that pip, uv, poetry and pdm would install.
 
-`Planner` chooses the files that pip, uv, poetry and pdm would install. With a node it reads the
-pages of the index; without one it sees only what the home has, as an offline node does. The node
-downloads the files, so that its peers, routes and rules apply as always. It is asked as the tools
-will ask it (`own_proxy.py`), so it stores each page where they will look for it.
+With a node, `Planner` reads the pages of the index; without one it sees only what the home has, as
+an offline node does. So `dpip prefetch` and its `--check` choose by the same code.
+
+A locked package needs only its page, from which one file is chosen. Requirements without a lock
+file are resolved. If a chosen file is a source archive, the install will build it, and the
+requirements of that build are resolved in turn. They are written inside the archive, so a plan is
+complete only once its source archives are stored; `fetch.py` plans again after each download.
+
+Nothing here raises for a single package, because the others are still worth fetching. A *problem*
+is what the install is known to lack. A *doubt* is a reason why the tool may need more than the plan
+has, and makes the answer "unknown" rather than "ready". So where a function returns a result or a
+`str`, the text says why there is no result.
 """
 
 from __future__ import annotations
 
-import json
-import time
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse, islice
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import Version
 
-from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import connection_settings
-from dpip.base.http.transport import Request
-from dpip.base.http.urls import index_root, split_credentials
-from dpip.client.own_proxy import HomeNode, own_proxy
+from dpip.base.http.urls import index_root
 from dpip.features.prefetch.build_needs import BuildNeeds
+from dpip.features.prefetch.node_client import in_one_line
 from dpip.features.prefetch.stored_packages import (
     OWN,
     IndexOrder,
     StoredPackages,
-    extra_indexes_of,
-    stored_packages,
 )
-from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.fetcher import in_parallel
 from dpip.resolver.formats.read_locks import LockedPackage
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.markers import algebra
 from dpip.resolver.project.reader import to_request
-from dpip.resolver.resolve import IndexConfig, Resolver, run_session
+from dpip.resolver.resolve import run_session
 from dpip.resolver.search.candidates import Candidates
 from dpip.resolver.search.facts import (
     CandidateFile,
@@ -56,26 +53,15 @@ from dpip.resolver.search.result import Solution
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
-    from dpip.base.http.transport import Response
-    from dpip.client.own_proxy import OwnProxy
+    from dpip.features.prefetch.node_client import PrefetchClient
     from dpip.features.prefetch.projects import InstallTask, Needs
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.result import Impossible, Pin
-    from dpip.settings import Settings
-    from dpip.store.catalog.file_records import FileRecord
-
-    ShowProgress = Callable[[int, int], Any]
-    ShowDownloads = Callable[[int, int, str], Any]
 
 MAX_LINES = 1000
 """Number of requirements that are solved one by one if they have no solution together."""
-MAX_ERROR = 2**16
-"""Maximum size of an error response in bytes."""
-MAX_TRANSFERS = 8
-ATTEMPTS = 3
-"""Number of requests for a file whose transfer breaks off. The node resumes its own download."""
 
 
 @dataclass(slots=True)
@@ -108,7 +94,11 @@ class Planner:
                 plan.files.add(found)
         waiting = [*self._newer_than_linked(task, formats), *needs.requests]
         built, locked = set[CandidateFile](), set(plan.files)
-        indexes, names = self._indexes(needs, solved=True), {each.name for each, _ in needs.linked}
+        indexes = self._indexes(needs, solved=True)
+        # The names that the tool will look up on its indexes.
+        names = {each.name for each, _ in needs.linked}
+        # The first round solves the requirements of the project. Each later one solves those for
+        # building the source archives that the round before has chosen.
         while True:
             for alternatives in waiting:
                 pins = self._add_solution(alternatives, indexes, plan)
@@ -117,8 +107,10 @@ class Planner:
                 plan.doubts += needs.beyond_linked(_required_by(pins, task.target))
                 # The last request is that of the project; those before it are for builds.
                 if needs.universal is not None and needs.requests[-1:] == [alternatives]:
+                    # One reason is enough to make the answer "unknown".
                     plan.doubts += islice(_differs_elsewhere(alternatives[0], pins, needs), 1)
             sources = {file for file in plan.files - built if file.kind == "sdist"}
+            # What an archive needs for its build cannot be read before it is stored.
             sources.difference_update(self._stored.missing(sources))
             if not sources:
                 plan.doubts += self._unanswered(sorted(names), indexes)
@@ -126,7 +118,7 @@ class Planner:
             built |= sources
             waiting = [
                 self._build(file, task, plan, is_locked=file in locked)
-                for file in _by_name(sources)
+                for file in by_filename(sources)
             ]
 
     def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
@@ -141,12 +133,17 @@ class Planner:
                     yield min(wheels, key=lambda file: file.upload_time or 0)
 
     def _indexes(self, needs: Needs, locked_to: str = "", *, solved: bool = False) -> IndexOrder:
-        """Return the indexes to ask."""
+        """Return the indexes to ask.
+
+        `locked_to` is the index that a lock file names for a package, which is then the only one.
+        `solved` is for requirements that are resolved, which include those of builds.
+        """
         stored = self._stored
         if index_root(locked_to):
             return IndexOrder((stored.index_at(locked_to),))
         named = (*needs.indexes, *(needs.build_indexes if solved else ()))
         last = stored.index_at(needs.default_index)
+        # The others have no pages of their own in the store, as without `cache_extra_indexes`.
         relayed = [url for url in named if url in stored.relayed]
         if last == OWN:
             # It stands for upstream, which must not be asked before the other indexes as well.
@@ -163,11 +160,14 @@ class Planner:
         for (wanted, version), (_, page) in zip(linked, pages, strict=True):
             if isinstance(page, str):
                 continue
+            # With demo 1.0 in a folder of wheels and demo 2.0 on the index, pip takes 2.0, and
+            # offline it needs that file. The first newer release that it can install is requested.
             newer = (each for each in page.versions if Version(each) > Version(version))
             for release in SpecifierSet(wanted.specifier).filter(newer):
                 file = _choose(LockedPackage(wanted.name, release), page, task.target, formats)
                 if not isinstance(file, str) and file.yanked is None:
                     given = UserRequirement(replace(wanted, specifier=f"=={release}"))
+                    # The other wheels of --find-links may be on no index at all.
                     others = [each.name for each, _ in linked if each.name != wanted.name]
                     yield (to_request(Inputs([given], excluded=others), task.target),)
                     break
@@ -181,6 +181,8 @@ class Planner:
         names = [name for name in names if self._stored.routes.source_of(name) == DEFAULT_SOURCE]
         if self._node is not None:
             self._node.wait_for_pages()
+        # pip gets some names from another source whichever index it asks, so the index need not
+        # have answered for them.
         if indexes.has_other_sources:
             names = list(filterfalse(self._stored.indexes.own.has_other_source, names))
         *extra, last = indexes.urls
@@ -197,6 +199,8 @@ class Planner:
         lacks_answer = partial(filterfalse, partial(self._stored.has_answer, index))
         names = list(lacks_answer(names))
         if self._node is not None and names:
+            # The pages are not needed here, but the node stores them as they pass. All requests are
+            # started first, and then waited for.
             self._node.resolver((index,)).facts.prefetch(names)
             for name in names:
                 self._node.page(name, (index,))
@@ -242,14 +246,22 @@ class Planner:
 
         A part without a solution is solved line by line, so that the other lines are fetched.
         """
-        found = [(alternatives[0], self._solve(alternatives[0], indexes))]
-        if isinstance(found[0][1], str) and len(alternatives) > 1:
-            found = [(request, self._solve(request, indexes)) for request in alternatives[1:]]
-        solutions = []
+        whole, *parts = alternatives
+        found = [(whole, self._solve(whole, indexes))]
+        if isinstance(found[0][1], str) and parts:
+            # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
+            found = [(request, self._solve(request, indexes)) for request in parts]
+        solutions: list[Solution | str] = []
         for request, solution in found:
-            lines = self._by_line(request, indexes) if isinstance(solution, str) else []
-            # Their reasons name what is missing; without any, the lines contradict each other.
-            solutions += lines if any(isinstance(x, str) for x in lines) else [*lines, solution]
+            if not isinstance(solution, str):
+                solutions.append(solution)
+                continue
+            lines = self._by_line(request, indexes)
+            solutions += lines
+            # A line that fails alone has a reason that names what is missing. If none does, the
+            # lines contradict each other, and only the reason of the whole says so.
+            if not any(isinstance(each, str) for each in lines):
+                solutions.append(solution)
         pins = [pin for each in solutions if not isinstance(each, str) for pin in each.pins]
         plan.files |= {pin.file for pin in pins}
         reasons = (each for each in solutions if isinstance(each, str))
@@ -260,16 +272,23 @@ class Planner:
         """Return why some requirements have no solution, and the solutions of the others."""
         if not 1 < len(request.requirements) <= MAX_LINES:
             return []
+        # One line does not have the hashes of its dependencies, which are on other lines.
         alone = [
             self._solve(replace(request, requirements=(each,), require_hashes=False), indexes)
             for each in request.requirements
         ]
         failed = [each for each in alone if isinstance(each, str)]
         good = [
-            x for x, y in zip(request.requirements, alone, strict=True) if not isinstance(y, str)
+            requirement
+            for requirement, solution in zip(request.requirements, alone, strict=True)
+            if not isinstance(solution, str)
         ]
+        # Together, the good lines may need other versions than each does alone, and those are the
+        # ones that the install takes once the bad lines are corrected.
         together = self._solve(replace(request, requirements=tuple(good)), indexes)
-        return alone if isinstance(together, str) else [*failed, together]
+        if isinstance(together, str):
+            return alone
+        return [*failed, together]
 
     def _solve_through(
         self, node: PrefetchClient, request: ResolveRequest, indexes: IndexOrder
@@ -294,9 +313,10 @@ class Planner:
                     found = run_session(request, stored, _no_fetch, with_hints=False)
                 else:
                     found = self._solve_through(self._node, request, indexes)
+                # The last line of an explanation is its conclusion.
                 solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
             except DpipError as error:
-                solved = _explained(error)
+                solved = in_one_line(error)
             self._solved[key] = solved
         return self._solved[key]
 
@@ -315,12 +335,15 @@ def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Need
     for pin in pins:
         wanted += [(each, extra) for each in pin.record.requires for extra in ("", *pin.extras)]
     for each, extra in wanted:
+        # Such as `colorama; os_name == "nt"` on Linux: `uv sync` makes a lock file first, and needs
+        # the metadata of colorama for that.
         marker = algebra.given_extra(algebra.from_text(each.marker), extra)
         if algebra.is_possible(marker) and not request.target.matches(each.marker, extra):
             yield f"{reason} {each.name}"
     with suppress(InvalidSpecifier):
         allowed = SpecifierSet(needs.universal or f">={request.target.python}")
-        # `3.N.99` stands for the last release of a version.
+        # The lock file must also hold for the oldest Python of the project, which a pin for this
+        # one may not support. `3.N.99` stands for the last release of a version.
         versions = list(allowed.filter(f"3.{number}.99" for number in range(30)))[:1]
         for pin in pins:
             if not all(each in SpecifierSet(pin.record.requires_python) for each in versions):
@@ -342,211 +365,10 @@ def _choose(
     return f"the index has no such file for Python {target.python}{where}"
 
 
-def _explained(error: DpipError) -> str:
-    """Return an error in one line."""
-    return " ".join(error.message.split())
-
-
-def _by_name(files: Iterable[CandidateFile]) -> list[CandidateFile]:
+def by_filename(files: Iterable[CandidateFile]) -> list[CandidateFile]:
+    """Return files in the order of their names."""
     return sorted(files, key=lambda file: file.filename)
 
 
 def _no_fetch(_needed: FactRequest) -> None:
     raise AssertionError("stored packages are always known")
-
-
-class PrefetchClient:
-    """Requests through the home's node. Indexes are named as in `stored_packages.py`.
-
-    `logins` are user names and passwords by index. `reading` and `loading` show progress: they get
-    the total and the finished part, of requests and of bytes.
-    """
-
-    def __init__(
-        self,
-        node: HomeNode,
-        proxy: OwnProxy,
-        logins: Mapping[str, tuple[str, str]],
-        reading: ShowProgress,
-        loading: ShowDownloads,
-    ) -> None:
-        self._node = node
-        self._proxy = proxy
-        self._logins = logins
-        self._reading = reading
-        self._loading = loading
-        self._resolvers: dict[tuple[tuple[str, ...], ...], Resolver] = {}
-
-    def close(self) -> None:
-        """Close all connections."""
-        for resolver in self._resolvers.values():
-            resolver.close()
-
-    def url_of(self, index: str) -> str:
-        """Return the URL at which an index is asked."""
-        return self._node.index_url if index == OWN else index
-
-    def _with_login(self, index: str) -> str:
-        if index not in self._logins:
-            return self.url_of(index)
-        user, password = (quote(part, safe="") for part in self._logins[index])
-        return index.replace("://", f"://{user}:{password}@", 1)
-
-    def resolver(self, indexes: tuple[str, ...], sources: tuple[str, ...] = ()) -> Resolver:
-        """Return a resolver that reads indexes through the node, and builds nothing.
-
-        It has the logins of these and of `sources` only: it sends a login to all of its host.
-        """
-        if (indexes, sources) not in self._resolvers:
-            config = IndexConfig(
-                tuple(map(self._with_login, indexes)),
-                logins=tuple(map(self._with_login, sources)),
-                refresh=True,
-                connection=self._proxy.connection,
-                may_build=False,
-            )
-            # A cache of its own would hide from the node which pages are needed.
-            self._resolvers[indexes, sources] = Resolver(
-                config, ResolveCache(None), Path(default_directory()), time.time(), self._reading
-            )
-        return self._resolvers[indexes, sources]
-
-    def wait_for_pages(self) -> None:
-        """Wait until the catalog has the pages that were read."""
-        self._proxy.wait_for_pages()
-
-    def page(self, name: str, indexes: tuple[str, ...]) -> ProjectPage | UnavailableFact:
-        """Return a project from the first index that has it."""
-        facts = self.resolver(indexes).facts
-        try:
-            while (page := facts.project(name)) is None:
-                facts.fetch(FactRequest(projects=(name,)))
-        except DpipError as error:
-            return UnavailableFact("broken", _explained(error))
-        return page
-
-    def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
-        """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
-        self._proxy.add_file_hosts(wheels)
-        readers = {file: self.resolver((file.index,)).metadata for file in wheels}
-
-        def read(file: CandidateFile) -> None:
-            # Installs do not need these wheels.
-            with suppress(DpipError):
-                readers[file].read(file)
-
-        in_parallel([partial(read, file) for file in wheels], MAX_TRANSFERS)
-
-    def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
-        """Let the node download files; return the errors."""
-        total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
-        self._proxy.add_file_hosts(files)
-        transports = {file: self.resolver((file.index,)).transport for file in files}
-
-        def fetch(file: CandidateFile) -> str:
-            error = ""
-            for _ in range(ATTEMPTS):
-                done[file] = 0
-                try:
-                    with transports[file].send(Request(file.url)) as response:
-                        if response.status != 200:
-                            return _reason(response)
-                        for chunk in response.chunks():
-                            done[file] += len(chunk)
-                            self._loading(total, sum(done.values()), file.filename)
-                except DpipError as broken:
-                    error = broken.message
-                else:
-                    return ""
-            return error
-
-        errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
-        return {file: why for file, why in zip(files, errors, strict=True) if why}
-
-
-def _reason(response: Response) -> str:
-    """Return the message of an error response."""
-    try:
-        return str(json.loads(response.read(MAX_ERROR))["message"])
-    except (ValueError, LookupError, TypeError, DpipError):
-        return f"{response.url} responded with status {response.status}"
-
-
-@dataclass(slots=True)
-class PrefetchResult:
-    """What `prefetch` did. `plans`, `problems` and `doubts` have an item for each task."""
-
-    files: list[CandidateFile] = field(default_factory=list)
-    """Downloaded, or with `dry_run` still to be downloaded."""
-    imported: list[str] = field(default_factory=list)
-    """Names of files that pip's cache had."""
-    needed: list[FileRecord] = field(default_factory=list)
-    """All files that the projects need, except those that could not be downloaded."""
-    plans: list[Plan] = field(default_factory=list)
-    problems: list[list[str]] = field(default_factory=list)
-    doubts: list[list[str]] = field(default_factory=list)
-
-
-def prefetch(
-    tasks: Sequence[InstallTask],
-    settings: Settings,
-    reading: ShowProgress,
-    loading: ShowDownloads,
-    *,
-    dry_run: bool = False,
-    keep: Callable[[Sequence[Plan]], None] = lambda _: None,
-) -> PrefetchResult:
-    """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
-
-    Without `cache_extra_indexes`, everything is looked up on upstream. `keep` gets the plan of each
-    task before its files are downloaded. For `reading` and `loading`, see `PrefetchClient`.
-    """
-    node = HomeNode(settings)
-    upstream, known = index_root(node.upstream_url), node.answers_for()
-
-    def is_relayed(url: str) -> bool:
-        # For the others that it knows, such as the public index, the node's own index stands in.
-        return url == upstream or (settings.cache_extra_indexes and url not in known)
-
-    relayed = extra_indexes_of(tasks, is_relayed)
-    logins = {url: login for task in tasks for url, login in task.needs.logins.items()}
-    if upstream and (login := split_credentials(node.upstream_url)[1]):
-        logins.setdefault(upstream, login)
-    result, failed = PrefetchResult(), dict[CandidateFile, str]()
-    with (
-        own_proxy(node, connection_settings(), relayed) as proxy,
-        closing(PrefetchClient(node, proxy, logins, reading, loading)) as client,
-        stored_packages(settings.home, relayed, upstream) as stored,
-    ):
-        planner = Planner(stored, client)
-        # What a build needs is known only when its source archive is here.
-        while True:
-            plans = [planner.plan(task) for task in tasks]
-            files = {file.url: file for plan in plans for file in plan.files if file not in failed}
-            if not dry_run:
-                keep(plans)
-            missing = stored.missing(_by_name(files.values()))
-            if dry_run or not missing:
-                break
-            own = stored.indexes.own
-            result.imported += own.import_cached([x for x in missing if stored.for_file(x) is own])
-            missing = stored.missing(missing)
-            errors = client.download(missing)
-            failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
-            result.files += [file for file in missing if file not in failed]
-        result.needed = [
-            record for file in files.values() if (record := stored.for_file(file).record(file))
-        ]
-        if dry_run:
-            result.files = missing
-        else:
-            # `uv add` and `poetry add` resolve for all environments.
-            client.store_metadata(
-                {file for task in tasks for file in planner.other_wheels(task.needs)}
-            )
-    result.plans = plans
-    for plan in plans:
-        lacking = _by_name(plan.files & failed.keys())
-        result.problems.append(plan.problems + [f"{f.filename}: {failed[f]}" for f in lacking])
-        result.doubts.append(plan.doubts)
-    return result
