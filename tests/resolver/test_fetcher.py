@@ -5,15 +5,11 @@ import time
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
-from tests.waiting import until
 
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.transport import Request, Response, Transport
 from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.fetcher import WorkerPool, in_parallel
 from dpip.resolver.formats import lockfile
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers.environment import current_target
@@ -94,32 +90,6 @@ def test_failing_index_ends_the_run(tmp_path: Path) -> None:
     with pytest.raises(Unreachable):
         resolver.solve(Question((UserRequirement(parse("root")),), current_target()))
     resolver.close()
-
-
-@settings(max_examples=20, deadline=None)
-@given(st.lists(st.booleans(), max_size=8), st.integers(1, 4))
-def test_parallel_calls_keep_order_and_raise_the_first_error(fail: list[bool], limit: int) -> None:
-    def call(number: int) -> int:
-        if fail[number]:
-            raise ValueError(number)
-        return number
-
-    calls = [lambda number=number: call(number) for number in range(len(fail))]
-    if any(fail):
-        with pytest.raises(ValueError, match=str(fail.index(True))):
-            in_parallel(calls, limit)
-    else:
-        assert in_parallel(calls, limit) == list(range(len(fail)))
-
-
-def test_worker_pool_runs_all_jobs_in_few_threads() -> None:
-    done: list[int] = []
-    workers = WorkerPool(3)
-    for number in range(200):
-        workers.submit(lambda number=number: done.append(number))  # type: ignore[misc]
-    until(lambda: len(done) >= 200)
-    workers.close()
-    assert sorted(done) == list(range(200))
 
 
 def test_threads_that_start_to_build_together_share_their_processes(tmp_path: Path) -> None:

@@ -6,7 +6,8 @@ from unittest.mock import patch
 
 from tests.resolver.indexes import LINUX, World, given
 
-from dpip.resolver.fetcher import FactFetcher, WorkerPool
+from dpip.base.threads import WorkerPool
+from dpip.resolver.fetcher import FactFetcher
 from dpip.resolver.search.facts import (
     CandidateFile,
     Dependencies,

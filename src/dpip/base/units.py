@@ -1,4 +1,4 @@
-"""Sizes, durations and counts as people read them. `settings.py` parses the first two."""
+"""Sizes, durations and counts as people read them. `quantities.py` parses the first two."""
 
 
 def format_size(count: float) -> str:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.quantities import parse_duration, parse_size
 from dpip.cli.command_names import COMMANDS
 
 if TYPE_CHECKING:
@@ -155,7 +156,7 @@ def python_version(text: str) -> str:
 
 def size(text: str) -> int:
     """Read a size such as `500MB` as bytes. The type of an argument."""
-    return _parsed(settings.parse_size, text)
+    return _parsed(parse_size, text)
 
 
 def seconds(text: str) -> float:
@@ -167,7 +168,7 @@ def seconds(text: str) -> float:
 
 def duration(text: str) -> float:
     """Read a duration such as `30d`, which needs a unit, as seconds. The type of an argument."""
-    return _parsed(settings.parse_duration, text)
+    return _parsed(parse_duration, text)
 
 
 def _parsed(parse: Callable[[str], _Value], text: str) -> _Value:

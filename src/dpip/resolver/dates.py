@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.quantities import parse_duration
 from dpip.simple.names import normalize
 
 
@@ -39,7 +39,7 @@ def _parsed(text: str) -> datetime:
 
 def _before_now(text: str) -> float | None:
     try:
-        age = settings.parse_duration(text)
+        age = parse_duration(text)
     except UsageError:
         return None
     # Whole hours, so that a repeated command gets the same result from the cache.

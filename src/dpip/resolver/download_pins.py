@@ -11,9 +11,9 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.threads import in_parallel
 from dpip.resolver.errors import BadMetadata, CannotWrite, MetadataDiffers
 from dpip.resolver.fetch.downloads import MAX_TRANSFERS
-from dpip.resolver.fetcher import in_parallel
 from dpip.resolver.metadata import local_archives, sources
 
 if TYPE_CHECKING:

@@ -11,10 +11,10 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 from functools import partial
-from queue import SimpleQueue
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
+from dpip.base.threads import WorkerPool
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.names import normalize, version, wheel_name
 from dpip.resolver.search.facts import (
@@ -38,7 +38,8 @@ if TYPE_CHECKING:
     )
 
 
-Result = TypeVar("Result")
+MAX_CONCURRENT = 50
+"""Limit of concurrent requests."""
 BATCH_DELAY = 0.002
 """Seconds to wait for further facts before the solver runs again, which takes about as long."""
 
@@ -60,7 +61,7 @@ class FactFetcher:
         self._pages = pages
         self._metadata = metadata
         self._direct_urls = direct_urls
-        self._workers = WorkerPool()
+        self._workers = WorkerPool(MAX_CONCURRENT)
         self._progress = progress
         self._facts: dict[Hashable, Any] = {}
         self._failed: dict[Hashable, DpipError] = {}
@@ -219,88 +220,9 @@ def _project_of(filename: str) -> str:
     return wheel.name if wheel else normalize(filename.rpartition("-")[0])
 
 
-def in_parallel(calls: Iterable[Callable[[], Result]], limit: int) -> list[Result]:
-    """Run calls in up to `limit` threads; return their results in order, or raise the first error.
-
-    The first error is that of the earliest call in `calls`. All calls have ended by then.
-    """
-    workers = WorkerPool(limit)
-    results: dict[int, Result] = {}
-    errors: dict[int, BaseException] = {}
-    ended = threading.Semaphore(0)
-
-    def make(number: int, call: Callable[[], Result]) -> None:
-        try:
-            results[number] = call()
-        except BaseException as error:  # noqa: BLE001 - re-raised below
-            errors[number] = error
-        ended.release()
-
-    count = 0
-    for number, call in enumerate(calls):
-        workers.submit(partial(make, number, call))
-        count += 1
-    for _ in range(count):
-        ended.acquire()
-    workers.close()
-    if errors:
-        raise errors[min(errors)]
-    return [results[number] for number in range(count)]
-
-
 class _WorkerCrashed(DpipError):
     """An unexpected exception in a worker thread, re-raised in the waiting thread."""
 
     def __init__(self, error: BaseException) -> None:
         super().__init__(f"{type(error).__name__}: {error}")
         self.__cause__ = error
-
-
-MAX_CONCURRENT = 50
-"""Limit of concurrent requests."""
-
-
-class WorkerPool:
-    """Runs jobs in order, in up to `limit` threads that start on demand.
-
-    The threads are daemons, so a run that ends does not wait for prefetches.
-    """
-
-    def __init__(self, limit: int = MAX_CONCURRENT) -> None:
-        self._limit = limit
-        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-        self._lock = threading.Lock()
-        self._threads = 0
-        self._idle = 0
-        self._closed = False
-
-    def submit(self, job: Callable[[], None]) -> None:
-        """Queue `job`, which must not raise."""
-        with self._lock:
-            if self._closed:
-                return
-            self._jobs.put(job)
-            if self._idle > 0:
-                self._idle -= 1
-                return
-            if self._threads >= self._limit:
-                return
-            self._threads += 1
-        threading.Thread(target=self._work, daemon=True).start()
-
-    def close(self) -> None:
-        """End idle threads and drop jobs that have not started."""
-        with self._lock:
-            self._closed = True
-            threads = self._threads
-        for _ in range(threads):
-            self._jobs.put(None)
-
-    def _work(self) -> None:
-        while True:
-            job = self._jobs.get()
-            if job is None or self._closed:
-                return
-            job()
-            with self._lock:
-                self._idle += 1

@@ -31,14 +31,6 @@ def file_url(path: str | Path) -> str:
     return Path(os.path.abspath(path)).as_uri()  # noqa: PTH100 - `resolve` would follow links
 
 
-def path_of(url: str) -> Path:
-    """Return the path of a `file:` URL."""
-    # Imported on demand: it takes as long as a cached resolve.
-    from urllib.request import url2pathname  # noqa: PLC0415 - rarely needed
-
-    return Path(url2pathname(urlsplit(url).path))
-
-
 def relative_path(path: Path, folder: Path) -> str:
     """Return a path as seen from a folder, such as `./lib`; absolute if it is on another drive."""
     try:

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.http.errors import HttpFailure, NotOffline
+from dpip.base.threads import in_parallel
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.fetch.downloads import MAX_TRANSFERS
-from dpip.resolver.fetcher import in_parallel
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
-from dpip.resolver.locations import file_url, path_of, without_password
+from dpip.resolver.locations import file_url, without_password
 from dpip.resolver.markers import algebra
 from dpip.resolver.metadata import core_metadata, records
 from dpip.resolver.metadata.isolated_build import BuildSystem

@@ -10,8 +10,8 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.quantities import parse_duration
 from dpip.home import Home
-from dpip.settings import parse_duration
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
 if TYPE_CHECKING:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from tests.features.guard.records import record
 
 from dpip.base.errors import UsageError
+from dpip.base.quantities import parse_duration
 from dpip.features.guard import alarms, news
 from dpip.features.guard.osv import decode_advisory
 from dpip.features.guard.rules import (
@@ -26,7 +27,6 @@ from dpip.features.guard.rules import (
 )
 from dpip.features.guard.store import GuardHistory, RulingLog
 from dpip.features.peers.news.trust import Trust, Verdict
-from dpip.settings import parse_duration
 from dpip.store.databases import Databases
 from koinode import RID
 from koinode.signing import PrivateKey

@@ -1,10 +1,11 @@
-"""Parts of URLs: origins, credentials, the targets of redirects."""
+"""Parts of URLs: origins, credentials, the targets of redirects, the paths of `file:` URLs."""
 
 from __future__ import annotations
 
 import re
 from functools import lru_cache
 from ipaddress import ip_address
+from pathlib import Path
 from urllib.parse import unquote, urljoin, urlsplit
 
 from dpip import __version__
@@ -106,3 +107,16 @@ def index_root(url: str) -> str | None:
 def location_of(url: str) -> str:
     """Return a URL without its scheme, its query and its fragment."""
     return url.partition("://")[2].partition("#")[0].partition("?")[0]
+
+
+def path_of(url: str) -> Path:
+    """Return the path of a `file:` URL."""
+    # Imported on demand: it takes as long as a cached resolve.
+    from urllib.request import url2pathname  # noqa: PLC0415 - rarely needed
+
+    return Path(url2pathname(urlsplit(url).path))
+
+
+def local_path(place: str) -> Path:
+    """Return the path for a file URL or a plain path."""
+    return path_of(place) if place.startswith("file:") else Path(place).expanduser().absolute()

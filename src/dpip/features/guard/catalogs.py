@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
+from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.policy import Guard
 from dpip.features.guard.rules import NoticeKind, PackageBlocked, version_of
-from dpip.resolver.popular_names import PROJECTS
 from dpip.simple.names import normalize
 from dpip.store.catalog.file_records import OWN_INDEX
 

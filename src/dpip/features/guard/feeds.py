@@ -27,12 +27,11 @@ from filelock import FileLock
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.databases import replace_database
 from dpip.features.guard.advisories import NoOsvData, copy_of
 from dpip.features.guard.osv import decode_advisory
 from dpip.home import prepare
-from dpip.resolver.fetch.find_links import local_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.quantities import parse_duration
 from dpip.features.guard import alarms
 from dpip.features.guard.advisories import Advisories
 from dpip.features.guard.rules import (
@@ -37,7 +38,6 @@ from dpip.features.guard.store import RulingLog
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.features.peers.news.trust import key_hash
 from dpip.features.team.stored_rules import Teams
-from dpip.settings import parse_duration
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.catalog.tombstones import QUARANTINED, Reason, has_vanished

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
 
+from dpip.base.threads import in_parallel
 from dpip.features.pack.errors import CannotPack
 from dpip.resolver.bootstrap import download, wheel_install
 from dpip.resolver.errors import BuildFailed
 from dpip.resolver.fetch.downloads import hash_of
-from dpip.resolver.fetcher import in_parallel
 from dpip.resolver.metadata.remote_zip import RemoteFile, RunRangeMemory
 
 if TYPE_CHECKING:

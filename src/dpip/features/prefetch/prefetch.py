@@ -27,6 +27,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import index_root, split_credentials
+from dpip.base.threads import in_parallel
 from dpip.client.own_proxy import HomeNode, own_proxy
 from dpip.features.prefetch.build_needs import BuildNeeds
 from dpip.features.prefetch.stored_packages import (
@@ -37,7 +38,6 @@ from dpip.features.prefetch.stored_packages import (
     stored_packages,
 )
 from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.fetcher import in_parallel
 from dpip.resolver.formats.read_locks import LockedPackage
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.markers import algebra

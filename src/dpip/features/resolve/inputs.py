@@ -22,12 +22,11 @@ from dpip.base.http.pip_config import (
     upstream_of,
 )
 from dpip.base.http.transport import Transport, get
-from dpip.base.http.urls import index_root, without_credentials
+from dpip.base.http.urls import index_root, local_path, without_credentials
 from dpip.client.ipc.owner import Owner, readable_url
 from dpip.client.ipc.process import read_record
 from dpip.client.target_environment import target_python
 from dpip.home import Home
-from dpip.resolver.fetch.find_links import local_path
 from dpip.resolver.fetch.project_pages import ProxyKind
 from dpip.resolver.formats import pyproject, requirement, requirements_txt
 from dpip.resolver.markers.environment import target

@@ -17,12 +17,11 @@ import msgspec
 
 from dpip.base.http.errors import HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import CHUNK, Request
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.files import replace
 from dpip.base.system.locks import writing
 from dpip.base.system.names import is_plain_name
 from dpip.resolver.errors import HashMismatch
-from dpip.resolver.fetch.find_links import local_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import threading
-from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
 from dpip.base.errors import UsageError
 from dpip.base.http.transport import get
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import local_path, without_credentials
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.page_parser import FileRow
-from dpip.resolver.locations import path_of
 from dpip.resolver.names import sdist_version, wheel_name
 
 if TYPE_CHECKING:
@@ -80,11 +78,6 @@ class FindLinks:
 def is_on_disk(file: CandidateFile) -> bool:
     """Return whether a listed file is on this machine."""
     return file.url.startswith("file:") and local_path(file.url).is_file()
-
-
-def local_path(place: str) -> Path:
-    """Return the path for a file URL or a plain path."""
-    return path_of(place) if place.startswith("file:") else Path(place).expanduser().absolute()
 
 
 def _from_html(body: bytes, url: str) -> list[FileRow]:

@@ -16,10 +16,9 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import path_of, without_credentials
 from dpip.resolver.locations import (
     VARIABLE,
-    path_of,
     relative_path,
     same_place,
     split_revision,

@@ -10,8 +10,9 @@ import json
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from dpip.base.http.urls import path_of
 from dpip.resolver.formats.portable import requested_revision
-from dpip.resolver.locations import fragment, path_of, split_revision
+from dpip.resolver.locations import fragment, split_revision
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

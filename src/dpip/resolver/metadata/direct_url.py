@@ -16,18 +16,11 @@ from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import local_path, path_of, without_credentials
 from dpip.base.system.programs import as_in_shell
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
 from dpip.resolver.fetch.downloads import check_hashes
-from dpip.resolver.fetch.find_links import local_path
-from dpip.resolver.locations import (
-    fragment,
-    path_of,
-    same_place,
-    split_revision,
-    without_password,
-)
+from dpip.resolver.locations import fragment, same_place, split_revision, without_password
 from dpip.resolver.metadata import core_metadata, records
 from dpip.resolver.project.files import ProjectFiles
 from dpip.resolver.project.sources import located, sources_of_project

@@ -9,9 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import path_of, without_credentials
 from dpip.resolver.formats.toml_document import TomlDocument
-from dpip.resolver.locations import path_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
+from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.lock_summary import is_lock
 from dpip.resolver.formats.pyproject import PROJECT_FILE
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.formats.toml_document import BadProject, script_metadata
-from dpip.resolver.locations import file_url, fragment, path_of
+from dpip.resolver.locations import file_url, fragment
 from dpip.resolver.names import normalize
 from dpip.resolver.project.settings import apply_settings
 from dpip.resolver.project.setuptools_files import DynamicProject, read_setuptools

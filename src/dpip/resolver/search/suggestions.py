@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from dpip.base.popular_names import similar
 from dpip.resolver.markers import environment
-from dpip.resolver.popular_names import similar
 from dpip.resolver.search.facts import ProjectPage, Requirement
 from dpip.resolver.search.request import FormatControl, ReleaseControl, UserRequirement
 from dpip.resolver.solver.version_set import Universe

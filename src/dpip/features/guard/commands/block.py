@@ -16,6 +16,8 @@ from packaging.version import InvalidVersion, Version
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.popular_names import PROJECTS
+from dpip.base.quantities import parse_duration
 from dpip.cli.arguments import PACKAGE_HELP, add_home, add_json
 from dpip.cli.output import print_result
 from dpip.client import changes
@@ -31,7 +33,6 @@ from dpip.features.guard.rules import (
 )
 from dpip.features.guard.store import RulingLog
 from dpip.home import Home
-from dpip.resolver.popular_names import PROJECTS
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ def _ruling(action: Action, text: str, args: argparse.Namespace, home: Path) -> 
         if not subject.version or subject.is_range:
             hint = "to exempt a whole project, add it to the setting cooldown_exceptions"
             raise UsageError("name one release: NAME==VERSION", hint=hint)
-        until = now + settings.parse_duration(args.duration)
+        until = now + parse_duration(args.duration)
     if action is Action.UNBLOCK:
         _check_blocked(subject, home)
     return Ruling(action, subject, why, changes.user_name(), now, until)

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
+from dpip.base.quantities import parse_size
 from dpip.features.mirror.rules.filters import (
     FileRule,
     Filters,
@@ -45,7 +46,6 @@ from dpip.features.mirror.rules.filters import (
     uploaded_between,
 )
 from dpip.features.mirror.rules.metadata_rules import MetadataRules, parse_rules
-from dpip.settings import parse_size
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:

@@ -25,6 +25,7 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.base import output
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.quantities import parse_duration
 from dpip.base.units import counted
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.arguments import add_home, add_json, add_targets
@@ -174,7 +175,7 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
 def _lifetime(text: str | None) -> int | None:
     if text is None:
         return None
-    if not 0 < (seconds := settings.parse_duration(text)) <= MAX_LIFETIME:
+    if not 0 < (seconds := parse_duration(text)) <= MAX_LIFETIME:
         raise UsageError(f"invalid lifetime: {text!r}", hint="use one up to '5200 weeks'")
     return int(seconds * ipns.SECOND)
 
