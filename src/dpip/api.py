@@ -10,7 +10,7 @@ import os
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, get_args
+from typing import TYPE_CHECKING, Literal
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
@@ -23,16 +23,15 @@ from dpip.features.resolve import inputs as resolve_input
 from dpip.features.resolve import steps as resolving
 from dpip.features.resolve.options import ResolveOptions
 from dpip.features.team.status import ensure_current
-from dpip.resolver import dates, download_pins
-from dpip.resolver.names import normalize
-from dpip.resolver.search import request
-from dpip.resolver.search.result import Impossible
+from dpip.resolver import Impossible
+from dpip.resolver.inputs import ALL, RESOLUTIONS, parse_date
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from dpip.features.resolve.inputs import CommandInputs
-    from dpip.resolver.search.result import Pin, Solution
+    from dpip.resolver import Pin, Solution
 
 StrPath = str | os.PathLike[str]
 
@@ -153,7 +152,7 @@ def resolve(
             change.
         DpipError: An argument or a file is invalid, an index fails, or a build does.
     """
-    if prefer not in {None, *get_args(request.Resolution)}:
+    if prefer not in {None, *RESOLUTIONS}:
         raise UsageError(f"prefer must be highest, lowest or lowest-direct, not {prefer!r}")
     warnings: list[str] = []
     options = ResolveOptions(
@@ -168,9 +167,9 @@ def resolve(
         extra_index_url=_texts(extra_index_urls),
         find_links=_texts(find_links),
         pre=prereleases,
-        only_binary=[request.ALL] if only_binary else [],
+        only_binary=[ALL] if only_binary else [],
         resolution=prefer,
-        exclude_newer=None if exclude_newer is None else dates.date(exclude_newer),
+        exclude_newer=None if exclude_newer is None else parse_date(exclude_newer),
         offline=offline or settings.load().offline,
     )
     with control.using(settings.find_home().absolute()):
@@ -223,7 +222,7 @@ def download(
     wanted = known if names is None else set(map(normalize, _texts(names)))
     if unknown := sorted(wanted - known):
         raise UsageError(f"the resolution has no package {', '.join(unknown)}")
-    pins = [pin for pin in solution.pins if pin.name in wanted and download_pins.has_file(pin)]
+    pins = [pin for pin in solution.pins if pin.name in wanted and pin.has_file]
 
     def report(total: int, done: int, _name: str) -> None:
         if progress is not None:
@@ -233,7 +232,7 @@ def download(
         control.using(settings.find_home().absolute()),
         resolving.open_resolver(words, options) as resolver,
     ):
-        paths = download_pins.download(pins, Path(directory), resolver.downloads, report)
+        paths = resolver.download(pins, Path(directory), report)
     return {pin.name: path for pin, path in zip(pins, paths, strict=True)}
 
 
@@ -278,7 +277,7 @@ def _package(pin: Pin) -> PinnedPackage:
         name=pin.name,
         version=pin.version,
         url=pin.file.url if is_repository else without_credentials(pin.url or pin.file.url),
-        filename=pin.file.filename if download_pins.has_file(pin) else None,
+        filename=pin.file.filename if pin.has_file else None,
         sha256=pin.file.sha256,
         size=pin.file.size,
         dependencies=pin.requires,

@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.resolver.formats.lock_summary import format_of, hashes_in
-from dpip.resolver.project.files import ProjectFiles
+from dpip.resolver.project_files import ProjectFiles, format_of, hashes_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

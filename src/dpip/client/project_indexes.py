@@ -18,10 +18,15 @@ from dpip.base.http.urls import index_root
 from dpip.base.system.places import uv_configuration
 from dpip.client.command_files import option_values, project_folder, read_files
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
-from dpip.resolver.formats.lock_summary import indexes_in
-from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
-from dpip.resolver.project.files import ProjectFiles
-from dpip.resolver.project.indexes import TABLES, declared_indexes, login_of
+from dpip.resolver.project_files import (
+    TABLES,
+    ProjectFiles,
+    TomlDocument,
+    declared_indexes,
+    indexes_in,
+    login_of,
+    script_metadata,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence

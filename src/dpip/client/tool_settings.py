@@ -21,8 +21,7 @@ from dpip.base.http.pip_config import connection_settings, settings_on
 from dpip.client.command_files import option_values, project_folder, read_files
 from dpip.client.processes import package_tool
 from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents
-from dpip.resolver.formats.toml_document import script_metadata
-from dpip.resolver.project.files import ProjectFiles
+from dpip.resolver.project_files import ProjectFiles, script_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,1 +1,88 @@
-"""Dependency resolver: finds versions for requirements, from metadata alone."""
+"""Dependency resolver: finds versions for requirements, from metadata alone.
+
+It reads any package index, and knows nothing of a node or a home. Here `index_url` has lamp, which
+requires bulb, and `directory` is a folder for downloads:
+
+    >>> import time
+    >>> from dpip.resolver import IndexConfig, ResolveCache, ResolveRequest, Resolver
+    >>> from dpip.resolver.formats.requirements_txt import parse_requirement
+    >>> from dpip.resolver.markers.environment import target
+
+    >>> def request(text):
+    ...     wanted = parse_requirement(text, working_directory=".")
+    ...     return ResolveRequest((wanted,), target("3.12", "linux"))
+
+    >>> no_cache = ResolveCache(None)
+    >>> resolver = Resolver(IndexConfig((index_url,)), no_cache, directory, time.time())
+    >>> solution = resolver.solve(request("lamp"))
+    >>> [f"{pin.name}=={pin.version}" for pin in solution.pins]
+    ['bulb==1.0', 'lamp==2.0']
+    >>> [path.name for path in resolver.download(solution.pins, directory / "wheels")]
+    ['bulb-1.0-py3-none-any.whl', 'lamp-2.0-py3-none-any.whl']
+
+If there is no solution, the result is `Impossible`, and says why:
+
+    >>> impossible = resolver.solve(request("lamp>2"))
+    >>> print(impossible.explanation.lines[0])
+    Because you require lamp>2 (the command line), but no version of lamp matches
+    (the newest is 2.0), your requirements cannot be satisfied.
+    >>> resolver.close()
+
+The rest of dpip uses the names in `__all__`, and these modules. An import contract in
+pyproject.toml keeps all others private.
+
+    inputs                      from requirements, projects and scripts to a request
+    formats.requirements_txt    pip's requirements files alone
+    project_files               a quick look at the files of a project, before a tool starts
+    without_builds              what projects and lock files need, without running their code
+    markers.environment         the Python and the platform to resolve for
+    search.facts                pages, files and dependencies, as the solver reads them
+    stored                      resolving from pages and archives that the caller has stored
+    locking                     from a solution to a lock file
+    packing                     from a solution to a program that installs it elsewhere
+    bootstrap.wheel_install     the installer of wheels
+    errors                      what can go wrong
+
+Each name in `__all__` is imported when it is first used, because `dpip install` imports this module
+on its way to `project_files`, and must not wait for the solver. Type checkers read `__init__.pyi`.
+"""
+
+__all__ = [
+    "BuildOptions",
+    "Explanation",
+    "Impossible",
+    "IndexConfig",
+    "Pin",
+    "ProxyKind",
+    "ResolveCache",
+    "ResolveRequest",
+    "Resolver",
+    "Solution",
+    "UserRequirement",
+]
+
+_MODULES = {
+    "BuildOptions": "metadata.isolated_build",
+    "Explanation": "search.report",
+    "Impossible": "search.result",
+    "IndexConfig": "resolve",
+    "Pin": "search.result",
+    "ProxyKind": "fetch.project_pages",
+    "ResolveCache": "fetch.cache",
+    "ResolveRequest": "search.request",
+    "Resolver": "resolve",
+    "Solution": "search.result",
+    "UserRequirement": "search.request",
+}
+
+
+def __getattr__(name: str) -> object:
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from importlib import import_module  # noqa: PLC0415 - slow
+
+    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+
+
+def __dir__() -> list[str]:
+    return [*globals(), *__all__]

@@ -40,16 +40,11 @@ def download(
         directory.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise CannotWrite.because(error, directory) from None
-    chosen = [pin for pin in pins if has_file(pin)]
+    chosen = [pin for pin in pins if pin.has_file]
     meter = _Meter(sum(pin.file.size or 0 for pin in chosen), progress)
     return in_parallel(
         [partial(_download_pin, pin, directory, downloads, meter) for pin in chosen], MAX_TRANSFERS
     )
-
-
-def has_file(pin: Pin) -> bool:
-    """Return whether a pin has an archive, as opposed to a directory or a repository."""
-    return not pin.url or pin.file.sha256 is not None
 
 
 def verify(pin: Pin, path: Path) -> None:

@@ -15,6 +15,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Transport
 from dpip.base.timeouts import Timeouts
+from dpip.resolver import download_pins
 from dpip.resolver.errors import BuildFailed
 from dpip.resolver.fetch.downloads import Downloads
 from dpip.resolver.fetch.find_links import FindLinks, is_on_disk
@@ -123,6 +124,19 @@ class Resolver:
             # Other files without a hash take a download, which is left to callers that need it.
             return with_hashes(outcome, self.downloads, is_on_disk)
         return outcome
+
+    def download(
+        self,
+        pins: Sequence[Pin],
+        directory: Path,
+        progress: Callable[[int, int, str], Any] = lambda _total, _done, _name: None,
+    ) -> list[Path]:
+        """Download and verify the files of pins; return their paths in `directory`, in order.
+
+        Pins without a file are skipped. `progress` is called with the total number of bytes, those
+        done, and the package. Raises DpipError; see `download_pins.py`.
+        """
+        return download_pins.download(pins, directory, self.downloads, progress)
 
     def wheel(self, pin: Pin, build_requirements: BuildRequirements | None = None) -> Path:
         """Return a pin's wheel, downloaded or built. Raises DpipError."""

@@ -3,6 +3,9 @@
 What lies in the project is not asked of an index: a local folder or wheel is replaced by its
 dependencies, and its name is excluded. No URL is opened. Variables may be secrets, so they are not
 expanded.
+
+This is part of the resolver's interface. Such commands also find here `read_lock`, for the lock
+files of other tools, and `BuildSystem`, for what a pyproject.toml says about its build.
 """
 
 from __future__ import annotations
@@ -19,6 +22,8 @@ from packaging.specifiers import SpecifierSet
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
+from dpip.resolver.formats.read_locks import LockedPackage
+from dpip.resolver.formats.read_locks import read as read_lock
 from dpip.resolver.locations import file_url, without_password
 from dpip.resolver.markers import algebra
 from dpip.resolver.metadata import core_metadata, records
@@ -43,6 +48,15 @@ if TYPE_CHECKING:
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.project.files import ProjectFiles
     from dpip.resolver.search.facts import Requirement
+
+__all__ = [
+    "BuildSystem",
+    "LockedPackage",
+    "archive_build_requires",
+    "build_requires",
+    "read_everything",
+    "read_lock",
+]
 
 MAX_PARTS = 200
 """With more extras and groups than this, they are not also read one by one."""

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import ast
-import inspect
 import json
 import sys
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import pytest
@@ -17,7 +15,6 @@ from tests.features.pack.packing import SCRIPTS, pack, tagged
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 from tests.systems import not_on_windows
 
-from dpip.features.pack import archive as archives
 from dpip.resolver.bootstrap.compatibility import (
     Interpreter,
     PlatformTag,
@@ -25,6 +22,7 @@ from dpip.resolver.bootstrap.compatibility import (
     this_interpreter,
 )
 from dpip.resolver.markers.environment import target
+from dpip.resolver.packing import launcher_sources
 
 Capture = pytest.CaptureFixture[str]
 LINUX, ARM, MUSL = "manylinux_2_28_x86_64", "manylinux_2_28_aarch64", "musllinux_1_2_x86_64"
@@ -70,9 +68,9 @@ def test_the_same_answer_packs_to_the_same_bytes(index: FixtureIndex, tmp_path: 
     assert pack(tmp_path, index, "app").read_bytes() == first
 
 
-@pytest.mark.parametrize("module", archives.MODULES)
-def test_the_launcher_needs_only_python_3_9(module: ModuleType) -> None:
-    for node in ast.walk(ast.parse(inspect.getsource(module), feature_version=(3, 9))):
+@pytest.mark.parametrize("module", launcher_sources())
+def test_the_launcher_needs_only_python_3_9(module: str) -> None:
+    for node in ast.walk(ast.parse(launcher_sources()[module], feature_version=(3, 9))):
         if isinstance(node, ast.Import):
             assert {each.name.partition(".")[0] for each in node.names} <= sys.stdlib_module_names
         elif isinstance(node, ast.ImportFrom) and not node.level:

@@ -28,7 +28,7 @@ from dpip.client.tool_settings import names_proxy
 from dpip.features.prefetch.readiness import OfflineStatus, summary
 from dpip.features.team.status import team_lines
 from dpip.home import check_format
-from dpip.resolver.project.files import ProjectFiles
+from dpip.resolver.project_files import ProjectFiles
 
 if TYPE_CHECKING:
     import argparse

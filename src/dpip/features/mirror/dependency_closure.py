@@ -16,15 +16,19 @@ from dpip.base.cache_directory import FILE_NAME
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.pip_config import upstream_of
 from dpip.home import Home
-from dpip.resolver.fetch.cache import ResolveCache
+from dpip.resolver import (
+    Impossible,
+    IndexConfig,
+    ResolveCache,
+    Resolver,
+    ResolveRequest,
+    UserRequirement,
+)
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.formats.requirements_txt import Inputs
+from dpip.resolver.inputs import to_request
 from dpip.resolver.markers.environment import ALIASES, target
-from dpip.resolver.project.reader import to_request
-from dpip.resolver.resolve import IndexConfig, Resolver
 from dpip.resolver.search.facts import Requirement
-from dpip.resolver.search.request import ResolveRequest, UserRequirement
-from dpip.resolver.search.result import Impossible
 from dpip.resolver.without_builds import archive_build_requires
 from dpip.store.routing_table import routes_at
 
@@ -32,8 +36,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
 
     from dpip.features.mirror.rules.scope import ClosureResult, FindClosure
+    from dpip.resolver import Pin
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.search.result import Pin
     from dpip.settings import Settings
 
 

@@ -8,11 +8,9 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.features.mirror.rules.filters import Required
-from dpip.resolver.formats import read_locks
-from dpip.resolver.formats.lock_summary import is_lock
-from dpip.resolver.project.files import ProjectFiles
-from dpip.resolver.search.sources import sources_of
-from dpip.resolver.without_builds import read_everything
+from dpip.resolver.inputs import sources_of
+from dpip.resolver.project_files import ProjectFiles, is_lock
+from dpip.resolver.without_builds import read_everything, read_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -54,7 +52,7 @@ def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
 
 
 def _add_lock(path: Path, files: ProjectFiles, found: MirrorInputs) -> None:
-    lock = read_locks.read(path.name, files.text(path), None)
+    lock = read_lock(path.name, files.text(path), None)
     assert lock is not None
     for package in (*lock.packages, *lock.others):
         if package.url:

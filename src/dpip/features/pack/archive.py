@@ -10,7 +10,6 @@ The same plan gives the same bytes. The lock, `lock.json`, is read only by the l
 
 from __future__ import annotations
 
-import inspect
 import io
 import json
 import zipfile
@@ -18,21 +17,13 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
 from dpip.features.pack.errors import CannotPack
-from dpip.resolver.bootstrap import (
-    compatibility,
-    download,
-    install,
-    launcher,
-    places,
-    wheel_install,
-)
+from dpip.resolver.packing import LOCK, WHEELS, launcher_sources
 
 if TYPE_CHECKING:
     from dpip.features.pack.plan import PackPlan
 
 EPOCH = (1980, 1, 1, 0, 0, 0)
 PACKAGE = "_dpip_pack"
-MODULES = (launcher, places, install, compatibility, download, wheel_install)
 SHEBANG = b"#!/usr/bin/env python3\n"
 # Any Python can read this, also 2.7.
 _MAIN = """\
@@ -47,11 +38,10 @@ sys.exit(launcher.main(os.path.dirname(__file__), {key!r}))
 def pack(plan: PackPlan, *, system_packages: bool = False) -> bytes:
     """Return the archive for a plan. Raises CannotPack and OSError."""
     members = {f"{PACKAGE}/__init__.py": b""}
-    for module in MODULES:
-        name = module.__name__.rpartition(".")[2]
-        members[f"{PACKAGE}/{name}.py"] = inspect.getsource(module).encode()
+    for name, source in launcher_sources().items():
+        members[f"{PACKAGE}/{name}.py"] = source.encode()
     lock = _lock(plan) | {"system_packages": system_packages}
-    members[install.LOCK] = json.dumps(lock, indent=1, sort_keys=True).encode()
+    members[LOCK] = json.dumps(lock, indent=1, sort_keys=True).encode()
     key = sha256(b"".join(members.values())).hexdigest()[:24]
     supported = "; or ".join(lock["supported"])
     members["__main__.py"] = _MAIN.format(supported=supported, package=PACKAGE, key=key).encode()
@@ -67,7 +57,7 @@ def pack(plan: PackPlan, *, system_packages: bool = False) -> bytes:
                 content = wheel.path.read_bytes()
                 if sha256(content).hexdigest() != digest:
                     raise CannotPack(f"{wheel.path} has changed while it was packed")
-                archive.writestr(_member(download.WHEELS + wheel.filename), content)
+                archive.writestr(_member(WHEELS + wheel.filename), content)
     return buffer.getvalue()
 
 

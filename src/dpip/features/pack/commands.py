@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from dpip.features.pack.plan import PackPlan
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
-    from dpip.resolver.search.request import ResolveRequest
+    from dpip.resolver import ResolveRequest
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

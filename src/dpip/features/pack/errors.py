@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 
 if TYPE_CHECKING:
-    from dpip.resolver.search.request import ResolveRequest
+    from dpip.resolver import ResolveRequest
 
 
 class CannotPack(DpipError):

@@ -1,7 +1,7 @@
 """Plans an archive: which wheels to install on which Python and platform.
 
 The requirements are resolved for one platform and one Python at a time, as pip would do it there.
-`scope.py` then tells for which other patch versions, and which later Pythons, the same solution is
+`SolutionScope` tells for which other patch versions, and which later Pythons, the same solution is
 right, so that only the rest has to be resolved again. Pythons that do not exist yet are resolved
 like all others: only wheels without compiled code, or for the stable ABI, fit them.
 
@@ -22,22 +22,25 @@ from msgspec.structs import replace
 from dpip.base.errors import UsageError
 from dpip.features.pack.errors import CannotPack
 from dpip.features.pack.program import find_program
-from dpip.features.pack.scope import VOLATILE, PythonVersion, SolutionScope, dotted
-from dpip.resolver.bootstrap.compatibility import PlatformTag
+from dpip.resolver import Solution
 from dpip.resolver.errors import BuildFailed
 from dpip.resolver.markers.environment import current_target, with_python
-from dpip.resolver.names import wheel_name
-from dpip.resolver.search.result import Solution
+from dpip.resolver.packing import (
+    VOLATILE,
+    PlatformTag,
+    PythonVersion,
+    SolutionScope,
+    dotted,
+    wheel_name,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from dpip.features.pack.program import PackedProgram
     from dpip.features.pack.wheels import PackedWheel, WheelReader
+    from dpip.resolver import Pin, Resolver, ResolveRequest
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.resolve import Resolver
-    from dpip.resolver.search.request import ResolveRequest
-    from dpip.resolver.search.result import Pin
 
 OLDEST_MINOR = 9
 """The launcher needs Python 3.9."""

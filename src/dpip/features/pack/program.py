@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import UsageError
 from dpip.features.pack.errors import CannotPack
 from dpip.resolver.bootstrap import wheel_install
-from dpip.resolver.names import normalize
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import io
 import zipfile
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,22 +20,24 @@ from urllib.parse import urlsplit
 
 from dpip.base.threads import in_parallel
 from dpip.features.pack.errors import CannotPack
-from dpip.resolver.bootstrap import download, wheel_install
+from dpip.resolver.bootstrap import wheel_install
 from dpip.resolver.errors import BuildFailed
-from dpip.resolver.fetch.downloads import hash_of
-from dpip.resolver.metadata.remote_zip import RemoteFile, RunRangeMemory
+from dpip.resolver.packing import (
+    MAX_TRANSFERS,
+    NETWORK_ERRORS,
+    AnonymousClient,
+    RemoteWheels,
+    hash_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from contextlib import AbstractContextManager
 
-    from dpip.resolver.resolve import Resolver
+    from dpip.resolver import Pin, Resolver
     from dpip.resolver.search.facts import CandidateFile
-    from dpip.resolver.search.result import Pin
 
 PROBE_TIMEOUT = 15.0
-MAX_READ = 64 * 2**20
-"""Maximum number of bytes of one range request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,8 +68,8 @@ class WheelReader:
         self._resolver = resolver
         self._local_url = local_url
         self._include = include or resolver.config.offline
-        self._client = download.AnonymousClient()
-        self._ranges = RunRangeMemory()
+        self._client = AnonymousClient()
+        self._remote = RemoteWheels(resolver.transport)
         self._is_public: dict[tuple[str, str], bool] = {}
         self._unreachable: set[str] = set()
         self._read: dict[CandidateFile, PackedWheel] = {}
@@ -76,7 +78,7 @@ class WheelReader:
     def read(self, pins: Sequence[Pin]) -> list[PackedWheel]:
         """Return the wheel of each pin. Raises CannotPack, and errors of downloads and builds."""
         new = [pin for pin in pins if pin.file not in self._read]
-        in_parallel((partial(self._add, pin) for pin in new), download.MAX_TRANSFERS)
+        in_parallel((partial(self._add, pin) for pin in new), MAX_TRANSFERS)
         return [self._read[pin.file] for pin in pins]
 
     def _add(self, pin: Pin) -> None:
@@ -137,7 +139,7 @@ class WheelReader:
                 return body.read(2) == b"PK"
         except HTTPError:
             return False
-        except download.NETWORK_ERRORS:
+        except NETWORK_ERRORS:
             self._unreachable.add(host)
             return False
 
@@ -148,9 +150,7 @@ class WheelReader:
                 with zipfile.ZipFile(source) as archive:
                     yield archive
                 return
-            transport = self._resolver.transport
-            remote = RemoteFile(source.url, transport, size=source.size, memory=self._ranges)
-            with closing(remote), zipfile.ZipFile(_Seekable(remote)) as archive:
+            with self._remote.open(source) as archive:
                 yield archive
         except (wheel_install.BadWheel, *wheel_install.ZIP_ERRORS) as error:
             raise CannotPack(f"{filename} cannot be installed: {error}") from None
@@ -163,27 +163,3 @@ def _against_windows(names: list[str], entry_points: str) -> str:
     except wheel_install.BadWheel as error:
         return str(error)
     return ""
-
-
-class _Seekable(io.RawIOBase):
-    """A remote file as `zipfile` needs it."""
-
-    def __init__(self, remote: RemoteFile) -> None:
-        self._remote = remote
-        self._position = 0
-
-    def seekable(self) -> bool:
-        return True
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        position = offset + (0, self._position, self._remote.size)[whence]
-        if position < 0:
-            raise OSError("a position before the start of the file")
-        self._position = position
-        return position
-
-    def read(self, size: int = -1) -> bytes:
-        count = min(MAX_READ if size < 0 else size, MAX_READ)
-        data = self._remote.read(self._position, count)
-        self._position += len(data)
-        return data

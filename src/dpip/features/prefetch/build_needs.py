@@ -15,14 +15,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.client.project_indexes import table
 from dpip.resolver.formats import requirements_txt
-from dpip.resolver.formats.pyproject import PROJECT_FILE
-from dpip.resolver.metadata.isolated_build import BuildSystem
-from dpip.resolver.without_builds import build_requires
+from dpip.resolver.inputs import PROJECT_FILE
+from dpip.resolver.without_builds import BuildSystem, build_requires
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from dpip.resolver.search.request import UserRequirement
+    from dpip.resolver import UserRequirement
 
 BUILD_FILES = (PROJECT_FILE, "setup.py", "setup.cfg", "hatch.toml", "pdm_build.py")
 KNOWN_BACKENDS = frozenset({"flit_core", "hatchling", "pdm", "poetry", "setuptools", "uv_build"})

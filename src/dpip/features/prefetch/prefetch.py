@@ -37,13 +37,17 @@ from dpip.features.prefetch.stored_packages import (
     extra_indexes_of,
     stored_packages,
 )
-from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.formats.read_locks import LockedPackage
+from dpip.resolver import (
+    IndexConfig,
+    ResolveCache,
+    Resolver,
+    ResolveRequest,
+    Solution,
+    UserRequirement,
+)
 from dpip.resolver.formats.requirements_txt import Inputs
-from dpip.resolver.markers import algebra
-from dpip.resolver.project.reader import to_request
-from dpip.resolver.resolve import IndexConfig, Resolver, run_session
-from dpip.resolver.search.candidates import Candidates
+from dpip.resolver.inputs import FormatControl, to_request
+from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import (
     CandidateFile,
     FactRequest,
@@ -51,8 +55,8 @@ from dpip.resolver.search.facts import (
     Requirement,
     UnavailableFact,
 )
-from dpip.resolver.search.request import FormatControl, ResolveRequest, UserRequirement
-from dpip.resolver.search.result import Solution
+from dpip.resolver.stored import locked_file, solve_stored
+from dpip.resolver.without_builds import LockedPackage
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -61,8 +65,8 @@ if TYPE_CHECKING:
     from dpip.base.http.transport import Response
     from dpip.client.own_proxy import OwnProxy
     from dpip.features.prefetch.projects import InstallTask, Needs
+    from dpip.resolver import Impossible, Pin
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.search.result import Impossible, Pin
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
@@ -291,7 +295,7 @@ class Planner:
             try:
                 if self._node is None:
                     stored = self._stored.only(indexes)
-                    found = run_session(request, stored, _no_fetch, with_hints=False)
+                    found = solve_stored(request, stored)
                 else:
                     found = self._solve_through(self._node, request, indexes)
                 solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
@@ -315,8 +319,7 @@ def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Need
     for pin in pins:
         wanted += [(each, extra) for each in pin.record.requires for extra in ("", *pin.extras)]
     for each, extra in wanted:
-        marker = algebra.given_extra(algebra.from_text(each.marker), extra)
-        if algebra.is_possible(marker) and not request.target.matches(each.marker, extra):
+        if matches_anywhere(each.marker, extra) and not request.target.matches(each.marker, extra):
             yield f"{reason} {each.name}"
     with suppress(InvalidSpecifier):
         allowed = SpecifierSet(needs.universal or f">={request.target.python}")
@@ -331,13 +334,9 @@ def _choose(
     package: LockedPackage, page: ProjectPage, target: Target, formats: FormatControl
 ) -> CandidateFile | str:
     """Return the file that an installer chooses for a locked package, or why there is none."""
-    given = UserRequirement(
-        Requirement(package.name, f"=={package.version}"), hashes=package.hashes
-    )
-    listed = Candidates(ResolveRequest((given,), target, formats=formats), target, page, (given,))
-    for number in listed.universe.members(listed.matching(given.requirement)):
-        for file in listed.installable(number):
-            return file
+    file = locked_file(package, page, target, formats)
+    if file is not None:
+        return file
     where = f"; the lock file names {index}" if (index := index_root(package.index)) else ""
     return f"the index has no such file for Python {target.python}{where}"
 
@@ -349,10 +348,6 @@ def _explained(error: DpipError) -> str:
 
 def _by_name(files: Iterable[CandidateFile]) -> list[CandidateFile]:
     return sorted(files, key=lambda file: file.filename)
-
-
-def _no_fetch(_needed: FactRequest) -> None:
-    raise AssertionError("stored packages are always known")
 
 
 class PrefetchClient:

@@ -16,16 +16,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.version import Version
 
 from dpip.base.errors import UsageError
 from dpip.base.system.places import PYTHON, uv_data
 from dpip.base.system.programs import find_program
 from dpip.client.project_indexes import read_toml, table
 from dpip.client.target_environment import users_path
-from dpip.resolver.formats.pyproject import PROJECT_FILE
+from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
-from dpip.resolver.names import version
-from dpip.resolver.project.files import ProjectFiles, repository_of
+from dpip.resolver.project_files import ProjectFiles, repository_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -144,7 +144,7 @@ class Pythons:
             if match and (program := next(programs, None)):
                 self._programs.setdefault(match[1], program)
                 found.append(match[1])
-        return sorted(found, key=version, reverse=True)
+        return sorted(found, key=Version, reverse=True)
 
     def _which(self, name: str) -> str | None:
         return find_program(name, path=self._path)
@@ -176,7 +176,7 @@ def _one_for_each_minor(versions: Iterable[str]) -> list[str]:
     found: dict[str, str] = {}
     for each in filter(None, versions):
         found.setdefault(minor(each), each)
-    return sorted(found.values(), key=version)
+    return sorted(found.values(), key=Version)
 
 
 def _search(path: Path, pattern: str) -> str:

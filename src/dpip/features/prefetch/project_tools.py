@@ -10,9 +10,8 @@ from dpip.base.http.pip_config import PipMissing, pip_index, public_index, setti
 from dpip.base.http.urls import index_root
 from dpip.base.system.programs import find_program
 from dpip.client.project_indexes import pdm_sources, read_toml, rows, table, uv_documents
-from dpip.resolver.formats.lock_summary import format_of
-from dpip.resolver.formats.pyproject import PROJECT_FILE
-from dpip.resolver.project.reader import is_project, is_script
+from dpip.resolver.inputs import PROJECT_FILE, is_project, is_script
+from dpip.resolver.project_files import format_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

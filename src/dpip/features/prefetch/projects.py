@@ -30,23 +30,26 @@ from dpip.client.target_environment import target_python
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons, minor
 from dpip.features.prefetch.project_tools import PIPFILE, default_index, tool_of, unread_settings
-from dpip.resolver.formats import pyproject, read_locks
-from dpip.resolver.formats.lock_summary import is_lock
-from dpip.resolver.formats.pyproject import PROJECT_FILE
-from dpip.resolver.formats.read_locks import LockedPackage
+from dpip.resolver import ResolveRequest, UserRequirement
 from dpip.resolver.formats.requirements_txt import Inputs
+from dpip.resolver.inputs import (
+    PROJECT_FILE,
+    PROJECT_FILES,
+    DynamicProject,
+    ProjectFolder,
+    apply_settings,
+    dependencies_of,
+    dependency_group,
+    group_names,
+    is_project,
+    sources_of_project,
+    to_request,
+)
 from dpip.resolver.markers import environment
 from dpip.resolver.markers.environment import ALIASES, current_target
-from dpip.resolver.names import normalize
-from dpip.resolver.project.files import ProjectFiles, repository_of
-from dpip.resolver.project.indexes import declared_indexes
-from dpip.resolver.project.reader import PROJECT_FILES, dependencies_of, is_project, to_request
-from dpip.resolver.project.settings import apply_settings
-from dpip.resolver.project.setuptools_files import DynamicProject
-from dpip.resolver.project.sources import sources_of_project
-from dpip.resolver.project.workspace import ProjectFolder
-from dpip.resolver.search.request import ResolveRequest, UserRequirement
-from dpip.resolver.without_builds import read_everything
+from dpip.resolver.project_files import ProjectFiles, declared_indexes, is_lock, repository_of
+from dpip.resolver.without_builds import LockedPackage, read_everything, read_lock
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
@@ -373,7 +376,7 @@ def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None
 
 
 def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
-    lock = read_locks.read(path.name, files.text(path), target)
+    lock = read_lock(path.name, files.text(path), target)
     assert lock is not None
     if path.name == "pdm.lock":
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
@@ -402,7 +405,7 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
 
 def _from_other_sources(project: ProjectFolder, needs: Needs) -> Iterator[str]:
     """Yield a doubt for each package that uv.lock has from elsewhere than the project now says."""
-    sources = sources_of_project(project, os.environ, pyproject.group_names(project.document))
+    sources = sources_of_project(project, os.environ, group_names(project.document))
     declared = [each for each in declared_indexes(project.root.document) if each.tool == "uv"]
     has_own_default = any(each.is_default for each in declared)
     for package in needs.locked:
@@ -440,10 +443,7 @@ def _not_locked(
 ) -> Iterator[str]:
     """Yield a doubt for each requirement of a project that its lock file does not meet."""
     parts = list(dependencies_of(project)[1].values())
-    parts += [
-        pyproject.group(project.document, name)[0]
-        for name in pyproject.group_names(project.document)
-    ]
+    parts += [dependency_group(project.document, name)[0] for name in group_names(project.document)]
     overridden = {each.requirement.name for each in needs.uv_settings.overrides}
     skipped = {ProjectFolder(folder, project.files).name for folder in local}
     skipped |= {*overridden, *needs.uv_settings.excluded}

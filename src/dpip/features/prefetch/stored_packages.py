@@ -32,15 +32,17 @@ from dpip.features.guard.rules import NoticeKind
 from dpip.features.prefetch.build_needs import BUILD_FILES, BuildNeeds, build_needs
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata
-from dpip.resolver.fetch import page_parser
-from dpip.resolver.metadata import core_metadata, records
-from dpip.resolver.metadata.local_archives import wheel_metadata
-from dpip.resolver.metadata.sdist import UnbuiltSdistReader, static_metadata
 from dpip.resolver.search.facts import (
     CandidateFile,
     ProjectPage,
     UnavailableFact,
     split_page_key,
+)
+from dpip.resolver.stored import (
+    StoredProjectPage,
+    dependencies_in,
+    metadata_without_build,
+    static_metadata,
 )
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.filenames import project_from_filename
@@ -57,7 +59,6 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.features.prefetch.projects import InstallTask
     from dpip.ipfs.disk.archives import Archives
-    from dpip.resolver.fetch.page_parser import ParsedPage
     from dpip.resolver.search.facts import Dependencies
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
@@ -159,38 +160,36 @@ class StoredIndex:
     def listed(self, name: str) -> ProjectPage | UnavailableFact:
         """Return a project with all files on its stored page."""
         page = self._page(name)
-        return page_parser.project(page) if page else _not_stored(name)
+        return page.project() if page else _not_stored(name)
 
     def project(self, name: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
         if name not in self._projects:
             page = self._page(name)
-            rows = {_key(row.url): row for row in page_parser.rows(page)} if page else {}
+            rows = {_key(row.url): row for row in page.rows()} if page else {}
             stored = self._catalog.stored_keys(rows)
             notices = self._guard.decisions(name) if self._guard and page else []
             withheld = {x.filename: x.message for x in notices if x.kind is not NoticeKind.ALLOWED}
             present = [rows[key] for key in rows if key in stored]
-            if offered := [row for row in present if row.filename not in withheld]:
-                found = page_parser.group(offered, name, OWN, self._index)
-                self._projects[name] = page_parser.project(found)
+            offered = [row for row in present if row.filename not in withheld]
+            if page and offered:
+                self._projects[name] = page.project_with(offered)
             elif present:
                 self._projects[name] = UnavailableFact("offline", withheld[present[-1].filename])
             else:
                 self._projects[name] = _not_stored(name)
         return self._projects[name]
 
-    def _read_page(self, name: str) -> ParsedPage | None:
+    def _read_page(self, name: str) -> StoredProjectPage | None:
         stored = self._catalog.page(name)
         if stored is None:
             return None
-        return page_parser.parse(stored.json, "application/json", name, OWN, self._index)
+        return StoredProjectPage(stored.json, name, OWN, self._index)
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
         try:
-            return records.from_metadata(
-                core_metadata.parse(self._metadata(file), file.filename), file.filename
-            )
+            return dependencies_in(self._metadata(file), file)
         except DpipError as error:
             return UnavailableFact("broken", error.message)
 
@@ -199,9 +198,7 @@ class StoredIndex:
         if stored is not None:
             return stored
         with self._opened(file) as path:
-            if file.kind == "wheel":
-                return wheel_metadata(path, file.filename)
-            return UnbuiltSdistReader().metadata(path, file.filename)
+            return metadata_without_build(path, file)
 
     def build_needs(self, file: CandidateFile, *, is_locked: bool) -> BuildNeeds:
         """Return what the build of a stored source archive needs. Raises DpipError."""

@@ -28,8 +28,8 @@ from dpip.base.system.programs import find_program
 from dpip.client.proxy_report import ProxyReport
 from dpip.features.prefetch.project_pythons import ENVIRONMENT
 from dpip.features.prefetch.project_tools import install_commands, working_directory
-from dpip.resolver.project.files import ProjectFiles, repository_of
-from dpip.resolver.project.workspace import ProjectFolder
+from dpip.resolver.inputs import ProjectFolder
+from dpip.resolver.project_files import ProjectFiles, repository_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence

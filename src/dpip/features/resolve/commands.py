@@ -30,15 +30,30 @@ from dpip.features.resolve import command_cache
 from dpip.features.resolve import inputs as resolve_input
 from dpip.features.resolve import steps as resolving
 from dpip.features.resolve.options import ResolveOptions
-from dpip.resolver import dates, download_pins, kept_pins
-from dpip.resolver.formats import earlier_lock, lockfile, portable, pylock, requirement
-from dpip.resolver.formats.cacheable import cacheable_texts, is_changeable
-from dpip.resolver.formats.earlier_lock import EarlierLock
-from dpip.resolver.missing_hashes import with_hashes
-from dpip.resolver.names import normalize
-from dpip.resolver.project.files import decode
-from dpip.resolver.search.request import UserRequirement
-from dpip.resolver.search.result import Impossible
+from dpip.resolver import Impossible, UserRequirement
+from dpip.resolver.inputs import (
+    cacheable_texts,
+    is_changeable,
+    parse_date,
+    parse_dependency,
+    parse_package_date,
+    parse_pip_date,
+)
+from dpip.resolver.locking import (
+    EarlierLock,
+    OutputPlace,
+    as_json,
+    as_pylock,
+    as_requirements,
+    index_options,
+    moved_commits,
+    portable,
+    read_earlier_lock,
+    with_hashes,
+    with_kept_hashes,
+)
+from dpip.resolver.project_files import decode
+from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -46,10 +61,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from dpip.features.resolve.inputs import CommandInputs, DefaultIndex
-    from dpip.resolver.resolve import Resolver
-    from dpip.resolver.search.report import Explanation
-    from dpip.resolver.search.request import ResolveRequest
-    from dpip.resolver.search.result import Solution
+    from dpip.resolver import Explanation, Resolver, ResolveRequest, Solution
 
 FORMATS = ("requirements", "pylock", "json")
 
@@ -141,10 +153,10 @@ def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> No
     text = "Versions to prefer (default: highest)"
     add("--resolution", None, text, choices=choices)
     text = "Ignore files that were uploaded after DATE, or in the last '7 days'"
-    add("--exclude-newer", "DATE", text, type=dates.date)
-    many("--exclude-newer-package", "NAME=DATE", "For one package", type=dates.package_date)
+    add("--exclude-newer", "DATE", text, type=parse_date)
+    many("--exclude-newer-package", "NAME=DATE", "For one package", type=parse_package_date)
     text = "Like --exclude-newer, but a date excludes the day itself"
-    add("--uploaded-prior-to", "DATE", text, type=dates.pip_date, dest="exclude_newer")
+    add("--uploaded-prior-to", "DATE", text, type=parse_pip_date, dest="exclude_newer")
 
 
 def _adders(parser: argparse.ArgumentParser) -> tuple[Callable[..., None], ...]:
@@ -230,7 +242,7 @@ def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
     if not args.output or args.upgrade or output.is_stream(args.output):
         return EarlierLock()
     try:
-        found = earlier_lock.read(decode(Path(args.output).read_bytes()), args.format, os.environ)
+        found = read_earlier_lock(decode(Path(args.output).read_bytes()), args.format, os.environ)
     except FileNotFoundError:
         return EarlierLock()
     except (OSError, ValueError, LookupError) as error:
@@ -238,7 +250,7 @@ def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
             f"cannot read the versions in {args.output}: {getattr(error, 'strerror', error)}",
             hint="repair the file, or replace it with --upgrade",
         ) from None
-    return found.without({requirement.parse(each).name for each in args.upgrade_package})
+    return found.without({parse_dependency(each).name for each in args.upgrade_package})
 
 
 class _CacheableInputs(NamedTuple):
@@ -282,7 +294,7 @@ def _request(
 ) -> ResolveRequest:
     """Return the request, with what the output needs and what the output file already pins."""
     request = resolve_input.request(words, options)
-    upgrades = map(requirement.parse, args.upgrade_package)
+    upgrades = map(parse_dependency, args.upgrade_package)
     limits = [UserRequirement(each, "--upgrade-package") for each in upgrades if each.specifier]
     return replace(
         request,
@@ -311,7 +323,7 @@ def _as_locked(
     args: argparse.Namespace,
 ) -> Solution:
     """Return the solution with the hashes to write, compared with those in the output file."""
-    warnings = (*solution.warnings, *kept_pins.moved_commits(solution, earlier))
+    warnings = (*solution.warnings, *moved_commits(solution, earlier))
     solution = replace(solution, warnings=warnings)
     if args.format == "requirements" and not args.generate_hashes:
         if any(pin.has_hashes for pin in earlier.pins):
@@ -326,14 +338,14 @@ def _as_locked(
     earlier = earlier.without({pin.name for pin in solution.pins} - {pin.name for pin in emitted})
     with Progress("computing hashes", quiet=args.quiet, style=args.progress_bar):
         solution = with_hashes(solution, engine.downloads, written.__contains__)
-    return kept_pins.with_kept_hashes(solution, earlier, request)
+    return with_kept_hashes(solution, earlier, request)
 
 
 def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) -> None:
     with Progress("downloading", unit="B", quiet=args.quiet, style=args.progress_bar) as bar:
-        download_pins.download(solution.pins, Path(args.download), engine.downloads, bar.show)
+        engine.download(solution.pins, Path(args.download), bar.show)
     for pin in solution.pins:
-        if not download_pins.has_file(pin):
+        if not pin.has_file:
             _warn(args, f"{pin.name} has no file to download")
 
 
@@ -357,16 +369,16 @@ def rendered(
     """Return the solution in the requested format, and warnings."""
     inputs, here = words.inputs, Path.cwd()
     folder = _lock_folder(args) if args.format == "pylock" else None
-    place = portable.OutputPlace(here, os.environ, folder)
-    solution = portable.portable(_emitted(solution, request, args), inputs, place)
+    place = OutputPlace(here, os.environ, folder)
+    solution = portable(_emitted(solution, request, args), inputs, place)
     warnings = [*solution.warnings, *(_without_hashes(solution) if args.generate_hashes else ())]
     excluded = ", ".join(sorted(set(inputs.excluded)))
     header = f"# Excluded: {excluded}\n" if excluded else ""
     if args.format == "json":
-        return lockfile.as_json(solution, all_files=request.all_files), warnings
+        return as_json(solution, all_files=request.all_files), warnings
     if args.format == "pylock":
         python = ".".join(request.target.python.split(".")[:2])
-        body = pylock.render(solution, requires_python=request.requires_python or f">={python}")
+        body = as_pylock(solution, requires_python=request.requires_python or f">={python}")
         if "${" in body:
             warnings.append(
                 "pylock.toml has variables, which pip expands only in requirements files"
@@ -380,8 +392,8 @@ def rendered(
         )
     # With --index-url, the main index of the files was not used.
     with_all = args.emit_index_url or (args.index_url and inputs.index_url)
-    options = portable.index_options(solution, inputs, here, _indexes(words) if with_all else ())
-    body = lockfile.requirements(
+    options = index_options(solution, inputs, here, _indexes(words) if with_all else ())
+    body = as_requirements(
         solution,
         hashes=args.generate_hashes,
         annotate=not args.no_annotate,

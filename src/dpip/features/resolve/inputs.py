@@ -27,15 +27,21 @@ from dpip.client.ipc.owner import Owner, readable_url
 from dpip.client.ipc.process import read_record
 from dpip.client.target_environment import target_python
 from dpip.home import Home
-from dpip.resolver.fetch.project_pages import ProxyKind
-from dpip.resolver.formats import pyproject, requirement, requirements_txt
+from dpip.resolver import IndexConfig, ProxyKind
+from dpip.resolver.formats import requirements_txt
+from dpip.resolver.inputs import (
+    ALL,
+    ProjectReader,
+    is_project,
+    is_script,
+    parse_dependency,
+    sources_of,
+    split_group,
+    to_request,
+)
 from dpip.resolver.markers.environment import target
-from dpip.resolver.project.files import ProjectFiles
-from dpip.resolver.project.reader import ProjectReader, is_project, is_script, to_request
-from dpip.resolver.resolve import IndexConfig
+from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import Requirement
-from dpip.resolver.search.request import ALL
-from dpip.resolver.search.sources import sources_of
 from dpip.store import routing_table
 
 if TYPE_CHECKING:
@@ -44,10 +50,9 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.own_proxy import HomeNode
     from dpip.features.resolve.options import ResolveOptions
+    from dpip.resolver import BuildOptions, ResolveRequest, UserRequirement
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.metadata.isolated_build import BuildOptions
-    from dpip.resolver.search.request import ResolveRequest, UserRequirement
     from dpip.settings import Settings
 
 
@@ -177,13 +182,13 @@ def _add_files(options: ResolveOptions, reader: ProjectReader) -> None:
     for path in options.constraint:
         reader.add_requirements_file(path, constraints=True)
     for words in options.group:
-        reader.add_group(*pyproject.split_group(words))
+        reader.add_group(*split_group(words))
     for path in options.requirements_from_script:
         reader.add_script(path)
 
 
 def _name_to_exclude(text: str) -> str:
-    named = requirement.parse(text)
+    named = parse_dependency(text)
     if named != Requirement(named.name):
         raise UsageError(f"--exclude needs the name of a package, not {text!r}")
     return named.name
@@ -304,7 +309,7 @@ def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
     texts = [*inputs.config_settings, *options.config_settings]
     if not (inputs.build_constraints or texts or options.no_build_isolation):
         return None
-    from dpip.resolver.metadata.isolated_build import BuildOptions  # noqa: PLC0415 - rarely needed
+    from dpip.resolver import BuildOptions  # noqa: PLC0415 - rarely needed
 
     settings: dict[str, str | list[str]] = {}
     for text in texts:

@@ -9,7 +9,7 @@ import msgspec
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from dpip.resolver.search.request import Resolution
+    from dpip.resolver.inputs import Resolution
 
 
 class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):

@@ -17,17 +17,15 @@ from msgspec.structs import replace
 from dpip.base.cache_directory import FILE_NAME, default_directory
 from dpip.base.http.errors import HttpFailure
 from dpip.client.target_environment import target_version
-from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.resolve import Resolver
+from dpip.resolver import ResolveCache, Resolver
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
+    from dpip.resolver import Explanation, Pin, Solution
     from dpip.resolver.search.facts import CandidateFile
-    from dpip.resolver.search.report import Explanation
-    from dpip.resolver.search.result import Pin, Solution
 
 
 def default_python(*, universal: bool = False) -> str | None:

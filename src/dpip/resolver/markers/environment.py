@@ -201,6 +201,14 @@ def target(
     return Target({**base, **system, **changed}, _tags(pairs, platforms))
 
 
+def matches_anywhere(marker: str, extra: str = "") -> bool:
+    """Return whether a marker is true in any environment, with the given extra or none."""
+    # Imported on demand: most resolves are for one environment, and need no algebra.
+    from dpip.resolver.markers import algebra  # noqa: PLC0415 - rarely needed
+
+    return algebra.is_possible(algebra.given_extra(algebra.from_text(marker), extra))
+
+
 def with_python(base: Target, python: str) -> Target:
     """Return the same target with another version of CPython."""
     full = _full_version(python)

@@ -40,6 +40,11 @@ class Pin(msgspec.Struct, frozen=True):
     kept_hashes: tuple[str, ...] = ()
     """Those in an earlier requirements file. They stay even if the index lacks their files now."""
 
+    @property
+    def has_file(self) -> bool:
+        """Whether it has an archive, as opposed to a directory or a repository."""
+        return not self.url or self.file.sha256 is not None
+
 
 class Statistics(msgspec.Struct, frozen=True):
     """Number of versions tried, and of conflicts."""

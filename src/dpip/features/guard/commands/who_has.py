@@ -13,7 +13,7 @@ from dpip.client import control
 from dpip.client.ipc.admin import Admin
 from dpip.features.guard.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, moment, short_line
-from dpip.resolver.bootstrap.places import cache
+from dpip.resolver.packing import launcher_cache
 
 if TYPE_CHECKING:
     import argparse
@@ -31,7 +31,7 @@ def run(args: argparse.Namespace) -> int:
     loaded = settings.load()
     subject = Subject.parse(args.subject)
     admin = Admin(loaded.home, control.ensure_running(loaded))
-    packed = Path(cache()).glob("packs/*")
+    packed = Path(launcher_cache()).glob("packs/*")
     remember_environments(loaded.home, [*used_environments((), os.environ), *packed])
     with Progress("asking the nodes"):
         found = admin.get("who_has", subject=subject)

@@ -1,0 +1,21 @@
+from dpip.resolver.fetch.cache import ResolveCache
+from dpip.resolver.fetch.project_pages import ProxyKind
+from dpip.resolver.metadata.isolated_build import BuildOptions
+from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver.search.report import Explanation
+from dpip.resolver.search.request import ResolveRequest, UserRequirement
+from dpip.resolver.search.result import Impossible, Pin, Solution
+
+__all__ = [
+    "BuildOptions",
+    "Explanation",
+    "Impossible",
+    "IndexConfig",
+    "Pin",
+    "ProxyKind",
+    "ResolveCache",
+    "ResolveRequest",
+    "Resolver",
+    "Solution",
+    "UserRequirement",
+]

@@ -1,0 +1,34 @@
+"""From a solution to a lock file. Part of the resolver's interface.
+
+The steps, in order:
+
+1. `read_earlier_lock` reads the file that is to be replaced, so that the request can prefer its
+   versions.
+2. After the resolve, `with_hashes` computes the hashes that the index does not list.
+3. `with_kept_hashes` and `moved_commits` compare the solution with the earlier file.
+4. `portable` and `index_options` write paths and URLs so that they work on other machines.
+5. `as_requirements`, `as_pylock` or `as_json` returns the text.
+"""
+
+from dpip.resolver.formats.earlier_lock import EarlierLock
+from dpip.resolver.formats.earlier_lock import read as read_earlier_lock
+from dpip.resolver.formats.lockfile import as_json
+from dpip.resolver.formats.lockfile import requirements as as_requirements
+from dpip.resolver.formats.portable import OutputPlace, index_options, portable
+from dpip.resolver.formats.pylock import render as as_pylock
+from dpip.resolver.kept_pins import moved_commits, with_kept_hashes
+from dpip.resolver.missing_hashes import with_hashes
+
+__all__ = [
+    "EarlierLock",
+    "OutputPlace",
+    "as_json",
+    "as_pylock",
+    "as_requirements",
+    "index_options",
+    "moved_commits",
+    "portable",
+    "read_earlier_lock",
+    "with_hashes",
+    "with_kept_hashes",
+]

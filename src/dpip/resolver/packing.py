@@ -1,0 +1,104 @@
+"""From a solution to a program that installs it elsewhere. Part of the resolver's interface.
+
+Such a program carries the code in `bootstrap/` (`launcher_sources`), and a lock that this code
+reads at the first start. To write that lock, the packer must know on which other Pythons and
+platforms a solution holds (`SolutionScope`), what is in each wheel (`RemoteWheels`), and whether
+the first start will be able to download it (`AnonymousClient`).
+"""
+
+from __future__ import annotations
+
+import inspect
+import io
+import zipfile
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING
+
+from dpip.resolver.bootstrap import (
+    compatibility,
+    download,
+    install,
+    launcher,
+    places,
+    wheel_install,
+)
+from dpip.resolver.bootstrap.compatibility import PlatformTag
+from dpip.resolver.bootstrap.download import MAX_TRANSFERS, NETWORK_ERRORS, WHEELS, AnonymousClient
+from dpip.resolver.bootstrap.install import LOCK
+from dpip.resolver.bootstrap.places import cache as launcher_cache
+from dpip.resolver.fetch.downloads import hash_of
+from dpip.resolver.metadata.remote_zip import RemoteFile, RunRangeMemory
+from dpip.resolver.names import wheel_name
+from dpip.resolver.search.scope import VOLATILE, PythonVersion, SolutionScope, dotted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.base.http.transport import Transport
+    from dpip.resolver.search.facts import CandidateFile
+
+__all__ = [
+    "LOCK",
+    "MAX_TRANSFERS",
+    "NETWORK_ERRORS",
+    "VOLATILE",
+    "WHEELS",
+    "AnonymousClient",
+    "PlatformTag",
+    "PythonVersion",
+    "RemoteWheels",
+    "SolutionScope",
+    "dotted",
+    "hash_of",
+    "launcher_cache",
+    "launcher_sources",
+    "wheel_name",
+]
+
+MAX_READ = 64 * 2**20
+"""Maximum number of bytes of one range request."""
+
+
+def launcher_sources() -> dict[str, str]:
+    """Return the code that a packed program carries, by module name. `launcher` is its entry."""
+    modules = (launcher, places, install, compatibility, download, wheel_install)
+    return {module.__name__.rpartition(".")[2]: inspect.getsource(module) for module in modules}
+
+
+class RemoteWheels:
+    """Opens wheels on their hosts, by range requests. It remembers which ranges a host supports."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._ranges = RunRangeMemory()
+
+    @contextmanager
+    def open(self, file: CandidateFile) -> Iterator[zipfile.ZipFile]:
+        """Yield a wheel as a zip file. Raises the errors of `zipfile` and of requests."""
+        remote = RemoteFile(file.url, self._transport, size=file.size, memory=self._ranges)
+        with closing(remote), zipfile.ZipFile(_Seekable(remote)) as archive:
+            yield archive
+
+
+class _Seekable(io.RawIOBase):
+    """A remote file as `zipfile` needs it."""
+
+    def __init__(self, remote: RemoteFile) -> None:
+        self._remote = remote
+        self._position = 0
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        position = offset + (0, self._position, self._remote.size)[whence]
+        if position < 0:
+            raise OSError("a position before the start of the file")
+        self._position = position
+        return position
+
+    def read(self, size: int = -1) -> bytes:
+        count = min(MAX_READ if size < 0 else size, MAX_READ)
+        data = self._remote.read(self._position, count)
+        self._position += len(data)
+        return data

@@ -1,0 +1,109 @@
+"""Resolves from pages and archives that the caller has stored. Part of the resolver's interface.
+
+The search reads only `Facts` (`search/facts.py`), and does not care where they are from. A caller
+that has pages and archives of its own implements `Facts` with the readers here, and learns what an
+installer would choose among them. No request is sent, and no code of a package runs.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.resolver.fetch import page_parser
+from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.metadata.local_archives import wheel_metadata
+from dpip.resolver.metadata.sdist import UnbuiltSdistReader, static_metadata
+from dpip.resolver.resolve import run_session
+from dpip.resolver.search.candidates import Candidates
+from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.request import ResolveRequest, UserRequirement
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from dpip.resolver.fetch.page_parser import FileRow
+    from dpip.resolver.formats.read_locks import LockedPackage
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import (
+        CandidateFile,
+        Dependencies,
+        FactRequest,
+        Facts,
+        ProjectPage,
+    )
+    from dpip.resolver.search.request import FormatControl
+    from dpip.resolver.search.result import Impossible, Solution
+
+__all__ = [
+    "StoredProjectPage",
+    "dependencies_in",
+    "locked_file",
+    "metadata_without_build",
+    "solve_stored",
+    "static_metadata",
+]
+
+
+def solve_stored(request: ResolveRequest, facts: Facts) -> Solution | Impossible:
+    """Return the solution, or the explanation why there is none, without hints.
+
+    `facts` must answer every question, if only with an `UnavailableFact`. Raises DpipError.
+    """
+    return run_session(request, facts, _no_fetch, with_hints=False)
+
+
+def _no_fetch(_needed: FactRequest) -> None:
+    raise AssertionError("stored packages are always known")
+
+
+def locked_file(
+    package: LockedPackage, page: ProjectPage, target: Target, formats: FormatControl
+) -> CandidateFile | None:
+    """Return the file that an installer chooses for a locked package, or None if none fits."""
+    pinned = Requirement(package.name, f"=={package.version}")
+    given = UserRequirement(pinned, hashes=package.hashes)
+    listed = Candidates(ResolveRequest((given,), target, formats=formats), target, page, (given,))
+    # Several versions may match: `==2.0` also admits the local version `2.0+cpu`.
+    for number in listed.universe.members(listed.matching(pinned)):
+        for file in listed.installable(number):
+            return file
+    return None
+
+
+class StoredProjectPage:
+    """A project page in JSON (PEP 691). Raises BadAnswer.
+
+    Its links are relative to `url`, and its files name `index` as the one that lists them.
+    """
+
+    def __init__(self, json: bytes, name: str, url: str, index: str) -> None:
+        self._page = page_parser.parse(json, "application/json", name, url, index)
+
+    def rows(self) -> Iterator[FileRow]:
+        """Yield the files, with their links as they are written."""
+        return page_parser.rows(self._page)
+
+    def project(self) -> ProjectPage:
+        """Return the project with all its files."""
+        return page_parser.project(self._page)
+
+    def project_with(self, rows: Iterable[FileRow]) -> ProjectPage:
+        """Return the project with only some of its `rows`, and the versions that these have."""
+        page = self._page
+        return page_parser.project(page_parser.group(rows, page.name, page.base, page.index))
+
+
+def metadata_without_build(path: Path, file: CandidateFile) -> bytes:
+    """Return the METADATA of a wheel or a source archive at `path`. Raises BadMetadata.
+
+    Unless a source archive has `static_metadata`, a build may find other dependencies.
+    """
+    if file.kind == "wheel":
+        return wheel_metadata(path, file.filename)
+    return UnbuiltSdistReader().metadata(path, file.filename)
+
+
+def dependencies_in(metadata: bytes, file: CandidateFile) -> Dependencies:
+    """Return the dependencies in the METADATA of a file. Raises BadMetadata."""
+    return records.from_metadata(core_metadata.parse(metadata, file.filename), file.filename)
