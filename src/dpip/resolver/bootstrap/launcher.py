@@ -42,9 +42,9 @@ def _run(environment: str) -> int:
 
 def _interpreter_options() -> "list[str]":
     """Return the options before the archive, as in `python -u app.pyz`. Needs Python 3.10."""
-    words: list[str] = getattr(sys, "orig_argv", [])
+    original: list[str] = getattr(sys, "orig_argv", [])
     count = len(sys.argv)
-    return words[1:-count] if words[-count:] == sys.argv else []
+    return original[1:-count] if original[-count:] == sys.argv else []
 
 
 def _become(command: "list[str]", *, is_python: bool) -> int:

@@ -35,11 +35,11 @@ class BadGroup(UsageError):
     slug = "bad-dependency-group"
 
 
-def split_group(words: str) -> tuple[str, str]:
+def split_group(value: str) -> tuple[str, str]:
     """Split `[PATH:]GROUP`, the value of pip's --group, into path and group. Raises BadGroup."""
-    path, colon, group = words.rpartition(":")
+    path, colon, group = value.rpartition(":")
     if colon and re.split(r"[\\/]", path)[-1] != PROJECT_FILE:
-        raise BadGroup(f"--group {words}: {path!r} is not a {PROJECT_FILE}")
+        raise BadGroup(f"--group {value}: {path!r} is not a {PROJECT_FILE}")
     return path or PROJECT_FILE, group
 
 

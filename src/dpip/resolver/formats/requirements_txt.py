@@ -326,19 +326,19 @@ def logical_lines(text: str) -> Iterator[tuple[int, str]]:
 def _options(line: str) -> Iterator[tuple[str, str]]:
     """Yield options by their long names, each with its value. Raises BadLine and ValueError."""
     # A file with hashes has thousands of options, and shlex is slow.
-    words = iter(shlex.split(line) if re.search(r"['\"\\]", line) else line.split())
-    for word in words:
-        option, _, value = word.partition("=")
-        if not word.startswith("--") and len(word) > 2:
-            option, value = word[:2], word[2:].removeprefix("=")
+    tokens = iter(shlex.split(line) if re.search(r"['\"\\]", line) else line.split())
+    for token in tokens:
+        option, _, value = token.partition("=")
+        if not token.startswith("--") and len(token) > 2:
+            option, value = token[:2], token[2:].removeprefix("=")
         option = _LONG.get(option, option)
         if option not in _KNOWN:
             # pip takes any abbreviation that fits one option only.
             meant = [each for each in _KNOWN if each.startswith(option)]
             if len(meant) != 1:
-                raise BadLine(f"unknown option {word.partition('=')[0]!r}")
+                raise BadLine(f"unknown option {token.partition('=')[0]!r}")
             option = meant[0]
-        value = "" if option in FLAGS else value or next(words, "")
+        value = "" if option in FLAGS else value or next(tokens, "")
         if not value and option not in FLAGS:
             raise BadLine(f"{option} requires a value")
         yield option, value

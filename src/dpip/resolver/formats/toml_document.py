@@ -121,7 +121,8 @@ class _Scanner:
         self.table: Keys = ()
         self.rows: dict[Keys, int] = {}
         """The position of the last row in each array of tables."""
-        self.words: list[str] = []
+        self.key_parts: list[str] = []
+        """The parts of the dotted key that is being read."""
         self.brackets = 0
         """Those that begin the header on this line."""
         self.value: Keys | None = None
@@ -147,8 +148,8 @@ class _Scanner:
         elif token == "=":
             self.value = self._note(self.open[-1][0] if self.open else self.table)
         elif token != "]":
-            self.words.append(token.strip("\"'"))
-        elif self.words:
+            self.key_parts.append(token.strip("\"'"))
+        elif self.key_parts:
             self.table = self._note(())
             if self.brackets > 1:
                 row = self.rows[self.table] = self.rows.get(self.table, -1) + 1
@@ -156,10 +157,10 @@ class _Scanner:
                 self.lines[self.table] = self.line
 
     def _note(self, keys: Keys) -> Keys:
-        for word in self.words:
-            keys += (self.rows[keys], word) if keys in self.rows and self.brackets else (word,)
+        for part in self.key_parts:
+            keys += (self.rows[keys], part) if keys in self.rows and self.brackets else (part,)
             self.lines.setdefault(keys, self.line)
-        self.words = []
+        self.key_parts = []
         return keys
 
     def _in_value(self, token: str) -> None:
