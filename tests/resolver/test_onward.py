@@ -26,6 +26,7 @@ class Served:
     def __init__(self, world: World) -> None:
         self.world = world
         self.asked: list[str] = []
+        self.metadata = self
 
     def project(self, name: str) -> ProjectPage | UnavailableFact:
         self.asked.append(name)
@@ -42,7 +43,7 @@ class Served:
 def after_one_round(world: World, *texts: str) -> list[str]:
     """Return what is asked for although the solver has only had its first turn."""
     served = Served(world)
-    gathered = FactFetcher(served, lambda: served, lambda: served)  # type: ignore[arg-type, return-value]
+    gathered = FactFetcher(served, served)  # type: ignore[arg-type]
     outcome = Session(ResolveRequest(given(*texts), LINUX), gathered).run()
     assert isinstance(outcome, NeedMore)
     jobs, submit = Queue[None](), WorkerPool.submit

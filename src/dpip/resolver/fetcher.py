@@ -11,15 +11,13 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from dpip.base.errors import DpipError
 from dpip.base.threads import WorkerPool
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.names import normalize, version, wheel_name
-from dpip.resolver.search.facts import (
-    Dependencies,
-)
+from dpip.resolver.search.facts import Dependencies
 from dpip.resolver.search.requirement_chain import PROJECT_KEY
 
 if TYPE_CHECKING:
@@ -44,23 +42,38 @@ BATCH_DELAY = 0.002
 """Seconds to wait for further facts before the solver runs again, which takes about as long."""
 
 
+class DependencyReaders(Protocol):
+    """Reads what packages require. A reader is asked for only when it is needed.
+
+    The `Resolver` has those of a run. Each build has its own, see `BuildRequirements`.
+    """
+
+    @property
+    def metadata(self) -> MetadataReader:
+        """Reads the files that an index lists."""
+        ...
+
+    @property
+    def direct_urls(self) -> DirectUrlReader:
+        """Reads direct references."""
+        ...
+
+
 class FactFetcher:
     """The `Facts` of one run, read by one thread and written by many.
 
-    `metadata` and `direct_urls` return readers that are created on first use.
+    `progress` is called with the numbers of facts requested and received.
     """
 
     def __init__(
         self,
         pages: ProjectPages | SharedPages,
-        metadata: Callable[[], MetadataReader],
-        direct_urls: Callable[[], DirectUrlReader],
+        readers: DependencyReaders,
         *,
         progress: Callable[[int, int], Any] = lambda _requested, _received: None,
     ) -> None:
         self._pages = pages
-        self._metadata = metadata
-        self._direct_urls = direct_urls
+        self._readers = readers
         self._workers = WorkerPool(MAX_CONCURRENT)
         self._progress = progress
         self._facts: dict[Hashable, Any] = {}
@@ -83,7 +96,7 @@ class FactFetcher:
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
         """Return the dependencies of a listed file, if they were fetched or are cached."""
         found: Dependencies | UnavailableFact | None = self._lookup(
-            ("file", file.url), lambda: self._metadata().cached(file)
+            ("file", file.url), lambda: self._readers.metadata.cached(file)
         )
         return found
 
@@ -134,11 +147,11 @@ class FactFetcher:
             for name in follow_up.next_projects(record) if follow_up else ():
                 self._fetch_page(name, follow_up)
 
-        read = partial(self._metadata().read, file)
+        read = partial(self._readers.metadata.read, file)
         return self._start(("file", file.url), read, _project_of(file.filename), then)
 
     def _fetch_direct(self, url: str) -> Hashable:
-        return self._start(("direct", url), partial(self._direct_urls().read, url))
+        return self._start(("direct", url), partial(self._readers.direct_urls.read, url))
 
     def _lookup(self, key: Hashable, load: Callable[[], Any]) -> Any:
         found = self._facts.get(key)

@@ -143,9 +143,7 @@ class Resolver:
         file = pin.file
         if pin.url and file.sha256 is None:
             if pin.url not in self._built:
-                reader = (
-                    build_requirements.direct_urls() if build_requirements else self.direct_urls
-                )
+                reader = (build_requirements or self).direct_urls
                 self._built[pin.url] = reader.wheel(pin.url, self._directory / "built")
             return self._built[pin.url]
         path, _ = self.downloads.get(file.url, file.filename, file.sha256)
@@ -187,9 +185,7 @@ class Resolver:
     @cached_property
     def facts(self) -> FactFetcher:
         """Fetches the pages and metadata that the solver needs."""
-        return FactFetcher(
-            self.indexes, lambda: self.metadata, lambda: self.direct_urls, progress=self._progress
-        )
+        return FactFetcher(self.indexes, self, progress=self._progress)
 
     @cached_property
     def indexes(self) -> ProjectPages:
@@ -322,13 +318,16 @@ class BuildRequirements:
 
     def facts(self) -> FactFetcher:
         """Return facts for one resolve. Only the pages are shared."""
-        return FactFetcher(self._pages, self._metadata, self.direct_urls)
+        return FactFetcher(self._pages, self)
 
+    @property
     def direct_urls(self) -> DirectUrlReader:
-        """Return a reader of direct references whose builds use these build requirements."""
-        return self._resolver.direct_url_reader(self._metadata(), self.sdist_reader())
+        """A reader of direct references whose builds use these build requirements."""
+        return self._resolver.direct_url_reader(self.metadata, self.sdist_reader())
 
-    def _metadata(self) -> MetadataReader:
+    @property
+    def metadata(self) -> MetadataReader:
+        """A reader of listed files whose builds use these build requirements."""
         return self._resolver.metadata_reader(self.sdist_reader)
 
 
