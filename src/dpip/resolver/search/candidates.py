@@ -1,4 +1,21 @@
-"""Candidates: the usable versions of one project, in order of preference."""
+"""Candidates: the usable versions of one project, in order of preference.
+
+The solver asks which of some allowed versions to try. The answer is found in two stages, because
+the second costs a request, or even a build:
+
+1. The page alone excludes files: by date, format, Requires-Python, yanking and hash
+   (`_reason_against`). The others are ranked by their tags. A version is left if any file fits.
+2. The metadata of the best such version is read (`find_obstacle`). It may still be broken, or need
+   a newer Python than the page has said.
+
+Both stages look at one version at a time, and remember the result: a project may have thousands of
+versions, and usually the first will do. An excluded version keeps its reason (`Unusable`), which
+becomes a premise of the explanation if there is no solution.
+
+A version has two forms here (see `solver/version_set.py`). Its *number* counts from 1, oldest
+first. A set of `Versions` is an integer with one bit for each: `1 << number` has that one alone.
+Where the standards leave a choice, decision 10 says what is preferred.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +50,11 @@ class UnusableVersions(NamedTuple):
 
 
 class Candidates:
-    """The versions of one project under the rules of a request. Results are cached."""
+    """The versions of one project under the rules of a request. Results are cached.
+
+    `given` are the user's requirements, constraints and overrides on this project. A project
+    without a page has no versions, so that every requirement on it fails like any other conflict.
+    """
 
     def __init__(
         self,
@@ -51,16 +72,11 @@ class Candidates:
         self.pinned = self._pinned(given) | self._preferred()
         """Versions pinned with `==`, a URL or by an earlier lock. Only these may be yanked."""
         self.hashes = frozenset(each for one in given for each in one.hashes)
-        self._needs_hash = request.require_hashes and not any(
-            "sha256=" in one.requirement.url.partition("#")[2] for one in given
-        )
-        self._lowest = request.resolution == "lowest" or (
-            request.resolution == "lowest-direct"
-            and any(
-                each.requirement.name == self.name and environment.matches(each.requirement.marker)
-                for each in request.requirements
-            )
-        )
+        """Those that the user allows. If there are any, other files are excluded."""
+        # In `name @ URL#sha256=…` the URL has the hash, so --require-hashes needs no `--hash`.
+        has_hash_in_url = any("sha256=" in one.requirement.url.partition("#")[2] for one in given)
+        self._needs_hash = request.require_hashes and not has_hash_in_url
+        self._lowest = self._prefers_lowest()
         self._prereleases_allowed = request.releases.allows_prereleases(self.name)
         self.read: Versions = 0
         """Set of versions whose metadata was read."""
@@ -68,11 +84,24 @@ class Candidates:
         self._by_rank: dict[int, RankedFiles] = {}
         self._records: dict[Versions, tuple[Dependencies, CandidateFile]] = {}
 
+    def _prefers_lowest(self) -> bool:
+        """Return whether older versions are tried first."""
+        if self.request.resolution != "lowest-direct":
+            return self.request.resolution == "lowest"
+        # Only a requirement makes a project a direct dependency; `given` also has constraints.
+        return any(
+            each.requirement.name == self.name and self.environment.matches(each.requirement.marker)
+            for each in self.request.requirements
+        )
+
     def _pinned(self, given: tuple[UserRequirement, ...]) -> Versions:
+        """Return the versions that the user names exactly, which may be yanked (PEP 592)."""
         found = 0
         for one in given:
             if one.requirement.url:
                 found |= self.matching(one.requirement)
+            # Clause by clause, because other bounds may stand beside the pin, as in pip:
+            # `>=1,==1.2` pins 1.2, and so does `===1.2`. `==1.*` pins nothing.
             for clause in one.requirement.specifier.split(","):
                 if clause.startswith("==") and not clause.endswith("*"):
                     found |= self.matching(replace(one.requirement, specifier=clause))
@@ -91,22 +120,34 @@ class Candidates:
         """Return the metadata of a version that was chosen, and the file that has it."""
         return self._records[version]
 
+    def listed_files(self, number: int) -> tuple[CandidateFile, ...]:
+        """Return all files of a version, as the page lists them."""
+        assert self.page is not None
+        # The page has the newest version first, and that has the highest number.
+        return self.page.files[len(self.universe) - number]
+
     def installable(self, number: int) -> tuple[CandidateFile, ...]:
         """Return the compatible files of a usable version, best first."""
         return tuple(file for rank, file in self._ranked(number)[0] if rank < INCOMPATIBLE)
 
     def files_for_others(self, number: int) -> tuple[CandidateFile, ...]:
         """Return the allowed files of a version that are for other environments."""
-        assert self.page is not None
         compatible = self.installable(number)
-        rest = (f for f in self.page.files[len(self.universe) - number] if f not in compatible)
-        reasons = ((file, self._reason_against(number, file)) for file in rest)
-        return tuple(file for file, why in reasons if why is None or why.obstacle == "python")
+        found = []
+        for file in self.listed_files(number):
+            if file in compatible:
+                continue
+            reason = self._reason_against(number, file)
+            # Like its tags, a file's Requires-Python only says that it is for somebody else, who
+            # needs its hash in the lock file. A date or --no-binary excludes it for everybody.
+            if reason is None or reason.obstacle == "python":
+                found.append(file)
+        return tuple(found)
 
     def choose(self, allowed: Versions, read: ReadMetadata) -> Versions | UnusableVersions:
         """Return the version of `allowed` to try first, or the excluded versions with the reason.
 
-        `read` returns a file's metadata, or raises MissingFacts.
+        `read` returns a file's metadata, or raises MissingFacts. Raises Forked.
         """
         excluded: UnusableVersions | None = None
         for number in self.in_preference_order(allowed):
@@ -114,10 +155,15 @@ class Candidates:
             if reason is None:
                 return 1 << number
             if reason.obstacle == "python":
+                # A universal resolve for 3.9 and later must not give up a version that needs 3.11.
+                # It splits at 3.11, and only the older Pythons go on to an older version.
                 self._fork(self.environment.python_forks(reason.detail))
-            if excluded is None or excluded.reason == reason:
-                before = 0 if excluded is None else excluded.versions
-                excluded = UnusableVersions(before | 1 << number, reason)
+            # One incompatibility has one reason. Versions with another stay allowed, so the solver
+            # asks again, and gets that reason then.
+            if excluded is None:
+                excluded = UnusableVersions(1 << number, reason)
+            elif excluded.reason == reason:
+                excluded = UnusableVersions(excluded.versions | 1 << number, reason)
         assert excluded is not None
         return excluded
 
@@ -128,6 +174,7 @@ class Candidates:
             reason = self.files(number)
             if not isinstance(reason, Unusable):
                 return []
+            # The newer Pythons of a universal resolve can use it, once `choose` has split.
             if reason.obstacle == "python" and self.environment.python_forks(reason.detail):
                 return []
             found[reason] = found.get(reason, 0) | 1 << number
@@ -138,9 +185,15 @@ class Candidates:
             raise Forked(parts)
 
     def _suits_platforms(self, number: int) -> bool:
+        """Return whether a version has a file for each --required-environment.
+
+        Raises Forked if it lacks one, but other environments of this search can still use it.
+        """
         parts = self.environment.platform_forks(self.installable(number))
-        self._fork(parts or ())
-        return parts is not None
+        if parts is None:
+            return False
+        self._fork(parts)
+        return True
 
     def in_preference_order(self, allowed: Versions) -> Iterator[int]:
         """Yield version numbers in order of preference, final releases first.
@@ -148,13 +201,19 @@ class Candidates:
         A pre-release is a last resort when no final release is left (PEP 440), unless the request
         allows pre-releases.
         """
+        # What a lock file has comes first, even a pre-release: a second run must not change it.
         preferred = self._preferred() & allowed
         rest = allowed & ~preferred
-        last = 0 if self._prereleases_allowed else rest & self.universe.prereleases
-        for part in (preferred, rest & ~last, last):
-            members = self.universe.members(part)
-            ordered = reversed(list(members)) if self._lowest else members
-            yield from self._wheels_first(ordered) if self.request.prefer_binary else ordered
+        last_resort = 0 if self._prereleases_allowed else rest & self.universe.prereleases
+        for part in (preferred, rest & ~last_resort, last_resort):
+            ordered: Iterable[int] = self.universe.members(part)
+            if self._lowest:
+                ordered = reversed(list(ordered))
+            # Within each part, so that --prefer-binary does not put the wheel of a pre-release
+            # before the source archive of a final release.
+            if self.request.prefer_binary:
+                ordered = self._wheels_first(ordered)
+            yield from ordered
 
     def _wheels_first(self, numbers: Iterable[int]) -> Iterator[int]:
         """Yield versions with a compatible wheel, then the others."""
@@ -167,8 +226,10 @@ class Candidates:
         yield from others
 
     def _preferred(self) -> Versions:
+        """Return the versions in an earlier lock file, or in the parts that are solved already."""
         preferred = 0
         for version in self.request.preferences.get(self.name, ()):
+            # With `==`, a preference for 2.0 would also be one for the local version 2.0+cpu.
             preferred |= self.matching(Requirement(self.name, f"==={version}"))
         return preferred
 
@@ -178,7 +239,7 @@ class Candidates:
         if isinstance(files, Unusable):
             return files
         if 1 << number in self._records:
-            return None
+            return None  # It was accepted before, and the solver has backtracked since.
         if not self._suits_platforms(number):
             return Unusable(self.name, "platform")
         failures: list[UnavailableFact] = []
@@ -189,12 +250,14 @@ class Candidates:
             failures.append(found)
             if found.cause == "invalid":
                 break  # Other files of the release have the same error.
+        # The error of the best file is reported: the others were only tried in its place.
         reason = Unusable(self.name, "metadata", failures[0].detail or failures[0].cause)
         self._usable[number] = reason
         return reason
 
     def _accept(self, number: int, record: Dependencies, file: CandidateFile) -> Unusable | None:
         """Store a version's metadata if its Requires-Python admits the target."""
+        # A page need not say which Pythons a file requires, and --find-links folders cannot.
         if not self._admits_python(record.requires_python):
             reason = Unusable(self.name, "python", record.requires_python)
             self._usable[number] = reason
@@ -218,7 +281,9 @@ class Candidates:
         if any(rank < INCOMPATIBLE for rank, _ in kept):
             return _metadata_order(kept)
         if kept:
+            # Files are allowed, but all are wheels for other platforms or Pythons.
             return Unusable(self.name, "platform")
+        # Each file has a reason against it, but an explanation names one for the whole version.
         return min(reasons, key=lambda each: _OBSTACLE_ORDER[each.obstacle], default=NO_FILES)
 
     def _ranked(self, number: int) -> RankedFiles:
@@ -229,16 +294,19 @@ class Candidates:
         return found
 
     def _rank_all(self, number: int) -> RankedFiles:
-        assert self.page is not None
         kept: list[tuple[int, CandidateFile]] = []
         reasons: list[Unusable] = []
-        for file in self.page.files[len(self.universe) - number]:
+        for file in self.listed_files(number):
             reason = self._reason_against(number, file)
             if reason is None:
                 kept.append((self._rank(file), file))
             else:
                 reasons.append(reason)
         if len(kept) > 1:
+            # Of wheels with the same tags, the highest build tag wins (PEP 427):
+            # a-1.0-2-py3-none-any replaces a-1.0-1-py3-none-any. The second sort is stable, and
+            # keeps that order. Counting hyphens spares parsing the names if no wheel has a build
+            # tag.
             if any(file.filename.count("-") == BUILD_TAG_HYPHENS for _, file in kept):
                 kept.sort(key=lambda each: build_number(each[1]), reverse=True)
             kept.sort(key=lambda each: each[0])
@@ -252,6 +320,7 @@ class Candidates:
         return INCOMPATIBLE if rank is None else rank
 
     def _reason_against(self, number: int, file: CandidateFile) -> Unusable | None:
+        """Return why the request excludes a file, by what the page says. Tags are not checked."""
         request, formats = self.request, self.request.formats
         newest = request.exclude_newer_packages.get(self.name, request.exclude_newer)
         if newest is not None and not _is_uploaded_before(file, newest):
@@ -260,12 +329,14 @@ class Candidates:
             return Unusable(self.name, "format", "--no-binary excludes wheels")
         if file.kind == "sdist" and not formats.allows_sdists(self.name):
             return Unusable(self.name, "format", "--only-binary excludes source distributions")
+        # False is --only-final. None, the default, only makes pre-releases the last resort.
         if self._prereleases_allowed is False and self.universe.prereleases >> number & 1:
             return Unusable(self.name, "early")
         if file.requires_python and not self._admits_python(file.requires_python):
             return Unusable(self.name, "python", file.requires_python)
         if file.yanked is not None and not self.pinned >> number & 1:
             return Unusable(self.name, "yanked", file.yanked)
+        # With --require-hashes, a dependency for which the user gave no hash has no allowed file.
         if (self.hashes or self._needs_hash) and f"sha256:{file.sha256}" not in self.hashes:
             return Unusable(self.name, "hash")
         return None
@@ -274,7 +345,9 @@ class Candidates:
 BUILD_TAG_HYPHENS = 5
 """Number of hyphens in the name of a wheel with a build tag."""
 SOURCE = 1 << 40
+"""Rank of source archives. Lower is better, and every compatible wheel has a lower one."""
 INCOMPATIBLE = 1 << 41
+"""Rank of wheels that cannot be installed. Their metadata may still be read."""
 NO_FILES = Unusable("", "metadata", "no files")
 _OBSTACLE_ORDER: dict[Obstacle, int] = {
     "yanked": 0,
@@ -287,18 +360,27 @@ _OBSTACLE_ORDER: dict[Obstacle, int] = {
     "metadata": 7,
     "url": 8,
 }
+"""If the files of a version are excluded for different reasons, the first of these is named."""
 
 
 def _is_uploaded_before(file: CandidateFile, moment: float) -> bool:
+    # A file without an upload time may be of any age, so --exclude-newer cannot accept it.
     return file.upload_time is not None and file.upload_time < moment
 
 
 def _metadata_order(ranked: list[tuple[int, CandidateFile]]) -> list[CandidateFile]:
-    """Prefer compatible wheels, then any wheel (it saves a build), then a source archive."""
-    files = [file for rank, file in ranked if rank < SOURCE]
-    if not files:
-        files = [file for rank, file in ranked if rank == INCOMPATIBLE][:1]
-    return files[:2] + [file for rank, file in ranked if rank == SOURCE][:1]
+    """Return the files to read metadata from. Each is tried only if those before it are broken.
+
+    The files of a release are taken to have the same dependencies. A release may have dozens of
+    wheels, so only a few files are tried before it counts as unusable.
+    """
+    wheels = [file for rank, file in ranked if rank < SOURCE][:2]
+    if not wheels:
+        # The source archive will be installed. But a wheel for another platform tells its
+        # dependencies with one request, where the archive may need a build.
+        wheels = [file for rank, file in ranked if rank == INCOMPATIBLE][:1]
+    source_archives = [file for rank, file in ranked if rank == SOURCE][:1]
+    return wheels + source_archives
 
 
 def build_number(file: CandidateFile) -> tuple[int, str]:

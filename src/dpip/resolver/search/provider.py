@@ -1,10 +1,22 @@
 """Solver provider: presents projects of an index to the solver as numbered packages.
 
-A package of the solver is a project or one extra of a project. An extra has the versions of its
-project, and each requires the same version of the project. So `foo[bar]` and `foo` always get the
-same version, even after backtracking.
+The solver (`solver/pubgrub.py`) knows numbers and sets of numbers, and asks two questions: which
+version of a package to try (`choose`), and what that version requires (`edges`). Everything that is
+special to Python packages is translated here:
 
-`MissingFacts` interrupts the solver: it names the facts that the next step needs.
+* The user's requirements are those of the *root*, a package with one version.
+* A package is a project or one extra of a project. An extra has the versions of its project, and
+  each requires the same version of the project. So `foo[bar]` and `foo` always get the same
+  version, even after backtracking.
+* A requirement whose marker is false does not exist, and an override replaces one as it is read.
+* A constraint forbids versions, but not "not installed". So it installs nothing by itself.
+* A direct reference is a project with a single version.
+
+`CandidateFinder` applies the request's rules by project name, and is shared with the threads that
+prefetch. `IndexProvider` gives out the numbers, and belongs to the solver's thread.
+
+Nothing here does I/O. `MissingFacts` interrupts the solver: it names the facts that the next step
+needs. When they are there, the solver asks the same question again.
 """
 
 from __future__ import annotations
@@ -26,7 +38,7 @@ from dpip.resolver.search.reasons import (
 )
 from dpip.resolver.search.request import FormatControl, ReleaseControl
 from dpip.resolver.search.sources import sources_of
-from dpip.resolver.solver.pubgrub import Edge, Rejection
+from dpip.resolver.solver.pubgrub import ROOT, Edge, Rejection
 from dpip.resolver.solver.version_set import ABSENT, Universe
 
 if TYPE_CHECKING:
@@ -77,6 +89,7 @@ class CandidateFinder:
         self.facts = facts
         self.gathered = gathered
         self.direct_references = gathered.references
+        # A local project or a repository may have `[tool.uv.sources]` for its own requirements.
         named = (source for each in gathered.references.values() for source in each.sources)
         self._sources = (*request.sources, *named)
         self.given = group_by_name(request.requirements)
@@ -91,10 +104,12 @@ class CandidateFinder:
             page = self._page(name)
             if page is None:
                 return None
-            given = self._pins(name)
+            given = self._users_requirements(name)
             rules = self.request
             if name in self.direct_references:
-                # These rules choose among the files of an index. A direct reference is chosen.
+                # These rules choose among the files of an index, but here the user has chosen.
+                # A local folder has no upload time, so --exclude-newer would exclude it, and so
+                # would --only-binary :all:.
                 rules = replace(
                     rules,
                     formats=FormatControl(),
@@ -116,12 +131,21 @@ class CandidateFinder:
         return versions
 
     def _page(self, name: str) -> ProjectPage | MissingProject | None:
+        """Return the versions and files of a project, or None if they are not known yet."""
         direct = self.direct_references.get(name)
         if direct is not None:
+            # No index is asked: it may have a stranger's package under the same name.
             return ProjectPage(name, (direct.dependencies.version,), ((direct.file,),))
         keys = self.page_keys([name])
-        page = self.facts.project(keys[0]) if keys else None
-        return MissingProject(name, page) if isinstance(page, UnavailableFact) else page
+        if not keys:
+            # It has a source that was not read yet. When the search finds this page missing, it
+            # reads the source and starts again (`single.py`).
+            return None
+        page = self.facts.project(keys[0])
+        if isinstance(page, UnavailableFact):
+            # This is no error yet: another version of whatever requires it may do without.
+            return MissingProject(name, page)
+        return page
 
     def has_unread_source(self, name: str) -> bool:
         """Return whether a project has a source that the search has not looked at yet."""
@@ -137,8 +161,8 @@ class CandidateFinder:
             if not self.has_unread_source(name)
         )
 
-    def _pins(self, name: str) -> tuple[UserRequirement, ...]:
-        """Return the user's requirements on a project that apply to this environment."""
+    def _users_requirements(self, name: str) -> tuple[UserRequirement, ...]:
+        """Return the requirements, constraints and overrides on a project that apply here."""
         sources = (self.given, self.constraints, self.overrides)
         return tuple(
             given
@@ -161,6 +185,7 @@ class CandidateFinder:
         """
         environment, found = self.environment, []
         for each in requirements:
+            # The package `foo[bar]` requires `foo`, which has the unconditional requirements.
             if extra and "extra" not in each.marker:
                 continue
             if environment.matches(each.marker, extra):
@@ -168,9 +193,13 @@ class CandidateFinder:
         return found
 
     def _overridden(self, requirement: Requirement) -> list[Requirement]:
+        """Return what takes the place of a requirement: itself, or the overrides that apply."""
         overrides = self.overrides.get(requirement.name)
         if overrides is None:
             return [requirement]
+        # The extras and the marker of the requirement stay (decision 10): overriding `colorama;
+        # os_name == "nt"` must not install it on Linux. If no override applies to this
+        # environment, nothing is left of the requirement; --exclude works that way.
         return [
             Requirement(
                 requirement.name,
@@ -202,7 +231,7 @@ class IndexProvider:
     def __init__(self, finder: CandidateFinder) -> None:
         self.finder = finder
         self.keys: list[PackageKey] = [PackageKey("")]
-        self._numbers: dict[PackageKey, Package] = {PackageKey(""): 0}
+        self._numbers: dict[PackageKey, Package] = {PackageKey(""): ROOT}
         self._requirements: dict[tuple[Package, Versions], list[Requires]] = {}
 
     def universe(self, package: Package) -> Versions:
@@ -211,7 +240,7 @@ class IndexProvider:
 
     def universe_of(self, package: Package) -> Universe:
         """Return the numbered versions of a package. The root has one."""
-        if package == 0:
+        if package == ROOT:
             return ROOT_UNIVERSE
         return self._candidates(self.keys[package].name).universe
 
@@ -227,7 +256,7 @@ class IndexProvider:
 
     def is_pinned(self, package: Package) -> bool:
         """Return whether a package is a direct reference, or the root."""
-        return package == 0 or self.keys[package].name in self.finder.direct_references
+        return package == ROOT or self.keys[package].name in self.finder.direct_references
 
     def leader(self, package: Package) -> Package:
         """Return the project of an extra; for a project, the package itself."""
@@ -236,13 +265,15 @@ class IndexProvider:
 
     def choose(self, package: Package, allowed: Versions, solver: Solver) -> Versions | Rejection:
         """Return the version to try. Raises MissingFacts."""
-        if package == 0:
-            return 2
+        if package == ROOT:
+            return ROOT_VERSION
         if self.keys[package].extra:
             choice = self._choose_for_extra(package, allowed, solver)
         else:
             choice = self._choose_for_project(package, allowed)
-        return self._reject_urls(package, choice) if isinstance(choice, int) else choice
+        if isinstance(choice, Rejection):
+            return choice
+        return self._reject_urls(package, choice)
 
     def _choose_for_project(self, package: Package, allowed: Versions) -> Versions | Rejection:
         candidates = self._candidates(self.keys[package].name)
@@ -252,14 +283,18 @@ class IndexProvider:
         return Rejection({package: choice.versions}, choice.reason)
 
     def _reject_urls(self, package: Package, version: Versions) -> Versions | Rejection:
-        """Reject a version that requires a URL which the user did not name."""
-        direct_references = self.finder.direct_references
+        """Reject a version that requires a URL which the user did not name.
+
+        Otherwise a package on an index could have code from any host installed, and built. URLs in
+        the user's own direct references count as named (`direct_requirements.py`).
+        """
         for reason in self.requirements(package, version):
-            name, url = reason.requirement.name, reason.requirement.url
-            if url and (
-                name not in direct_references or not same_place(direct_references[name].url, url)
-            ):
-                fact = Unusable(self.keys[package].name, "url", str(reason.requirement))
+            wanted = reason.requirement
+            if not wanted.url:
+                continue
+            named = self.finder.direct_references.get(wanted.name)
+            if named is None or not same_place(named.url, wanted.url):
+                fact = Unusable(self.keys[package].name, "url", str(wanted))
                 return Rejection({package: version}, fact)
         return version
 
@@ -268,9 +303,13 @@ class IndexProvider:
     ) -> Versions | Rejection:
         """Choose the version that was decided for the extra's project."""
         leader = self.leader(package)
+        # The solver decides a leader before the packages that follow it.
         decided = solver.partial.decided[leader]
         if decided & allowed:
             return decided
+        # Say foo 2 was decided, but what foo[bar] 2 requires has led to a conflict. Telling the
+        # solver that foo 2 rules out all other versions of foo[bar] makes it go back on foo, in one
+        # step.
         key = self.keys[package]
         others = self.universe(package) & ~decided & ~ABSENT
         return Rejection({leader: decided, package: others}, SameVersion(key.name, key.extra))
@@ -282,7 +321,11 @@ class IndexProvider:
         return found
 
     def edges(self, package: Package, version: Versions, solver: Solver) -> Iterator[Edge]:
-        """Yield the requirements of a version, known packages first. Raises MissingFacts."""
+        """Yield the requirements of a version, known packages first. Raises MissingFacts.
+
+        The solver stops reading at the first requirement that contradicts its decisions, and only
+        one on a known package can. So a version that is rejected requests no pages.
+        """
         key = self.keys[package]
         if key.extra:
             yield Edge(self.leader(package), version, SameVersion(key.name, key.extra))
@@ -296,19 +339,22 @@ class IndexProvider:
                 else:
                     allowed = self._candidates(required.name).matching(reason.requirement)
                     yield Edge(number, allowed, reason)
-        missing = [key.name for key, _ in new if self.finder.candidates(key.name) is None]
+        # A package gets its number together with its versions, so its page must be there. All
+        # missing pages are named at once, to be fetched in one round.
+        missing = [each.name for each, _ in new if self.finder.candidates(each.name) is None]
         if missing:
             raise MissingFacts(projects=tuple(dict.fromkeys(missing)))
         for required, reason in new:
             allowed = self._candidates(required.name).matching(reason.requirement)
             yield Edge(self._number(required, solver), allowed, reason)
-        if package == 0:
+        if package == ROOT:
             self._exclude_by_page(requirements, solver)
 
     def _exclude_by_page(self, requirements: list[Requires], solver: Solver) -> None:
         """Exclude versions that the user requires, if the page shows that none can be used.
 
-        The search would find out when it chooses one, perhaps after minutes of builds.
+        Say the user pins twenty projects, and the last has no wheel for this Python. The search
+        would find out when it gets there, perhaps after minutes of builds for the others.
         """
         bounds = [each.requirement for each in requirements]
         for name in dict.fromkeys(each.name for each in bounds):
@@ -326,6 +372,9 @@ class IndexProvider:
         if found is None:
             found = self._read_requirements(package, version)
             extra = self.keys[package].extra
+            # In a universal search, `b==1; os_name == "nt"` and `b==2; os_name != "nt"` are both
+            # active. The solver would take them for a conflict, so the environments are split
+            # before it sees them. A single environment never splits.
             parts = self.finder.environment.forks(self._bounds(found, extra))
             if parts:
                 raise Forked(parts)
@@ -333,26 +382,34 @@ class IndexProvider:
         return found
 
     def _bounds(self, found: list[Requires], extra: str) -> Iterator[tuple[Requirement, str]]:
-        """Yield requirements, each with the extra that adds it, and constraints."""
+        """Yield requirements, each with the extra that adds it, and the constraints on them.
+
+        Constraints with different markers can disagree just as requirements can.
+        """
         yield from ((each.requirement, extra) for each in found)
         for name in dict.fromkeys(each.requirement.name for each in found):
             for given in self.finder.constraints.get(name, ()):
                 yield given.requirement, ""
 
     def links(self, package: Package, version: Versions) -> Iterator[tuple[Package, Marker]]:
-        """Yield the packages that a version in the solution requires, each with its marker."""
+        """Yield the packages that a version in the solution requires, each with its marker.
+
+        A universal search computes from these where each pin is needed.
+        """
         from dpip.resolver.markers import algebra  # noqa: PLC0415 - rarely needed
 
         key = self.keys[package]
         if key.extra:
             yield self.leader(package), algebra.TRUE
         for reason in self.requirements(package, version):
+            # The markers in a lock file must not name the extras of other packages. Of `extra ==
+            # "bar" and os_name == "nt"`, only the second half is left.
             marker = algebra.given_extra(algebra.from_text(reason.requirement.marker), key.extra)
             for required in package_keys(reason.requirement):
                 yield self._numbers[required], marker
 
     def _read_requirements(self, package: Package, version: Versions) -> list[Requires]:
-        if package == 0:
+        if package == ROOT:
             return [
                 Requires("", requirement, given.origin)
                 for given in self.finder.request.requirements
@@ -362,6 +419,7 @@ class IndexProvider:
             return []
         key = self.keys[package]
         candidates = self._candidates(key.name)
+        # Such as "foo[bar] 1.0". By this text `report.py` knows whose requirement it is.
         parent = f"{key} {candidates.universe.text(version.bit_length() - 1)}"
         record, _ = candidates.chosen(version)
         return [
@@ -377,6 +435,7 @@ class IndexProvider:
         candidates = self._candidates(key.name)
         number = self._numbers[key] = solver.add(candidates.universe.everything)
         self.keys.append(key)
+        # An extra has the version of its project, so it needs no constraints of its own.
         if not key.extra:
             self._add_constraints(number, candidates, solver)
         return number
@@ -384,12 +443,15 @@ class IndexProvider:
     def _add_constraints(self, package: Package, candidates: Candidates, solver: Solver) -> None:
         for given in self.finder.constraints.get(candidates.name, ()):
             if self.finder.environment.matches(given.requirement.marker):
+                # `released` lacks "not installed", which therefore stays possible.
                 excluded = candidates.universe.released & ~candidates.matching(given.requirement)
                 if excluded:
                     solver.forbid({package: excluded}, Constrained(given))
 
 
 ROOT_UNIVERSE = Universe(("0",))
+ROOT_VERSION = ROOT_UNIVERSE.released
+"""The only version of the root."""
 
 
 def package_keys(requirement: Requirement) -> list[PackageKey]:

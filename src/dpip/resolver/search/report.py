@@ -1,8 +1,21 @@
 """Explains why there is no solution, as text and as data.
 
-The solver's proof is shortened first (see `proof.py`). Each step becomes one sentence: "Because A
-and B, C." A conclusion that only the next step uses is merged into it, so that a chain of
-requirements reads as one sentence. Facts name their origin, such as a line of requirements.txt.
+The solver's proof is a tree of incompatibilities (`solver/incompatibility.py`). Its leaves are
+*facts*, such as "app 2 requires lib>=2". Each other node is a *step*, which follows from two
+*premises*: facts, or earlier steps. The last step says that the user's requirements cannot be met.
+
+The proof is shortened first (see `proof.py`). Then each step could be one sentence, "Because A and
+B, C", but nobody would read them all. So there are three ways to say less:
+
+* A step that only one other step uses is *folded* into it: its premises take its place. A chain of
+  requirements then reads as one sentence.
+* Many facts with the same *subject* become one clause. Each release of boto3 has its own
+  requirement on botocore, and all of them together are "every version of boto3 requires botocore".
+* Versions are written as ranges, and a range goes on across versions that are unusable anyway.
+
+`_ProofText` arranges the sentences, and `Wording` writes their clauses. Facts name their origin,
+such as a line of requirements.txt. They are also returned as data (`Bound`), for `--json`, and for
+`diagnosis.py`, which finds out what to change.
 """
 
 from __future__ import annotations
@@ -23,6 +36,7 @@ from dpip.resolver.solver.version_set import ABSENT
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from dpip.resolver.names import WheelName
     from dpip.resolver.search.provider import IndexProvider
     from dpip.resolver.solver.incompatibility import Incompatibility, Package, Versions
 
@@ -122,6 +136,7 @@ def explain(proof: Incompatibility, provider: IndexProvider) -> Explanation:
 def _bounds(
     facts: list[Incompatibility], wording: Wording, provider: IndexProvider
 ) -> tuple[Bound, ...]:
+    """Return the facts of a proof as data, without those that `_is_implicit` leaves unsaid."""
     found = []
     for fact in facts:
         assert isinstance(fact.cause, External)
@@ -138,10 +153,12 @@ def _bounds(
                 versions = wording.listed(fact)
                 text = wording.fact(fact)
                 found.append(Bound(obstacle, name, text, detail, versions=versions))
+    # A requirement with extras is a fact about each of its packages, but is reported once.
     return tuple(dict.fromkeys(found))
 
 
 def _kind(reason: Requires, provider: IndexProvider) -> str:
+    """Return the `Bound.kind` of a requirement."""
     candidates = provider.finder.candidates(reason.requirement.name)
     if candidates is not None and candidates.missing is not None:
         return "missing"
@@ -157,14 +174,18 @@ class _ProofText:
         self.wording = wording
         self.lines: list[str] = []
         self._folded: dict[int, list[Incompatibility]] = {}
+        """The premises of each step that has no sentence of its own, by its `id`."""
         self._lines_by_step: dict[int, int] = {}
+        """The number of the sentence of each other step, from 1."""
 
     def render(self, proof: Incompatibility) -> list[str]:
         """Return one sentence for each step that is not merged into the next."""
         steps = proofs.steps(proof)
         if not steps:
+            # One fact is the whole proof: the user requires a project or version that is not there.
             return [f"Because {self.wording.fact(proof)}, {CONCLUSION}."]
         uses = _uses(steps)
+        # Premises come before the steps that use them.
         for step in steps:
             premises = self._premises(step)
             if step is not proof and self._can_fold(step, premises, uses):
@@ -187,29 +208,41 @@ class _ProofText:
     def _can_fold(
         self, step: Incompatibility, premises: list[Incompatibility], uses: dict[int, int]
     ) -> bool:
-        premise_count = len({self.wording.subject(premise) or id(premise) for premise in premises})
-        return premise_count < MAX_FACTS_PER_SENTENCE and (uses[id(step)] == 1 or premise_count < 2)
+        """Return whether a step needs no sentence, because later ones can name its premises."""
+        # Facts with the same subject count once, because they can share a clause.
+        clauses = len({self.wording.subject(premise) or id(premise) for premise in premises})
+        if clauses >= MAX_FACTS_PER_SENTENCE:
+            return False  # The step that uses it adds at least one more.
+        # A step that is used several times is said once, and then referred to by its line. But a
+        # single premise is as short as that reference.
+        return uses[id(step)] == 1 or clauses < 2
 
     def _add_sentence(
         self, step: Incompatibility, premises: list[Incompatibility], proof: Incompatibility
     ) -> None:
-        last = len(self.lines)
+        """Add the sentence of a step. `proof` is the last step of all."""
+        previous_line = len(self.lines)
         clauses: list[str] = []
         grouped = self._group_similar(premises)
         opening = "Because"
-        for premise in sorted(premises, key=lambda each: self._sort_key(each, last)):
+        for premise in sorted(premises, key=lambda each: self._sort_key(each, previous_line)):
             line = self._lines_by_step.get(id(premise))
             if id(premise) in grouped:
+                # All facts of a group have the same clause, and `_and` keeps one.
                 clauses.append(grouped[id(premise)])
             elif line is None:
                 clauses.append(self.wording.fact(premise))
-            elif line == last and last and opening == "Because":
+            elif line == previous_line and opening == "Because":
+                # The reader has just seen this conclusion, so one word stands for it.
                 opening = "And because"
             else:
                 clauses.append(f"{self.wording.conclusion(premise)} (line {line})")
-        so = CONCLUSION if step is proof else self.wording.conclusion(step)
-        because = f"{opening} {_and(clauses)}, {so}." if clauses else f"So {so}."
-        self.lines.append(because)
+        conclusion = CONCLUSION if step is proof else self.wording.conclusion(step)
+        if clauses:
+            self.lines.append(f"{opening} {_and(clauses)}, {conclusion}.")
+        else:
+            # It follows from the previous sentence alone, with facts that go without saying.
+            self.lines.append(f"So {conclusion}.")
         self._lines_by_step[id(step)] = len(self.lines)
 
     def _group_similar(self, premises: list[Incompatibility]) -> dict[int, str]:
@@ -223,16 +256,24 @@ class _ProofText:
                 found |= dict.fromkeys(map(id, group), self.wording.group(group))
         return found
 
-    def _sort_key(self, premise: Incompatibility, last: int) -> tuple[bool, int]:
-        """Sort premises: the previous sentence, the user's requirements, others, obstacles."""
-        is_last = bool(last) and self._lines_by_step.get(id(premise)) == last
+    def _sort_key(self, premise: Incompatibility, previous_line: int) -> int:
+        """Order the premises of a sentence from what the reader knows to where the way ends."""
+        if self._lines_by_step.get(id(premise)) == previous_line:
+            return 0
         fact = premise.cause.fact if isinstance(premise.cause, External) else None
-        if isinstance(fact, Requires):
-            return not is_last, 1 if fact.parent else 0
-        return not is_last, 3 if isinstance(fact, Unusable) else 2
+        match fact:
+            case Requires(parent=""):
+                return 1  # "you require app"
+            case Requires():
+                return 2  # "app 2 requires lib>=2"
+            case Unusable():
+                return 4  # "lib 2 was yanked"
+            case _:
+                return 3  # A constraint, or an earlier conclusion.
 
 
 def _uses(steps: list[Incompatibility]) -> dict[int, int]:
+    """Return how many steps have each incompatibility as a premise, by its `id`."""
     found: dict[int, int] = {}
     for step in steps:
         assert isinstance(step.cause, Learned)
@@ -255,7 +296,13 @@ def _python_of(tag: str) -> tuple[int, ...]:
     return tuple(int(part) for part in (digits[:1], digits[1:]) if part.isdigit())
 
 
+def _tag_of(wheel: WheelName) -> str:
+    """Return the tag of a wheel as its file name has it, such as py2.py3-none-any."""
+    return "-".join(".".join(part) for part in (wheel.pythons, wheel.abis, wheel.platforms))
+
+
 def _and(clauses: list[str]) -> str:
+    """Return "A, B and C", without repetitions."""
     distinct = list(dict.fromkeys(clauses))
     if len(distinct) < 3:
         return " and ".join(distinct)
@@ -274,6 +321,7 @@ class Wording:
     def __init__(self, provider: IndexProvider, facts: Iterable[Incompatibility]) -> None:
         self.provider = provider
         self._unusable: dict[str, Versions] = {}
+        """The versions that a fact of this proof calls unusable, by project."""
         self._subjects: dict[int, tuple[Package, Package] | None] = {}
         for fact in facts:
             if isinstance(fact.cause, External) and isinstance(fact.cause.fact, Unusable):
@@ -292,6 +340,8 @@ class Wording:
                 return f"your constraint says {given.requirement} ({given.origin})"
             case Unusable() as reason:
                 package, versions = next(iter(incompatibility.terms.items()))
+                # Here the range must be exact: "1 to 3 were yanked" would be untrue if 2 is
+                # unusable for another reason.
                 text = self.versions(package, versions, bridged=False)
                 if reason.obstacle == "platform":
                     return self._without_wheel(text, package, versions)
@@ -301,25 +351,37 @@ class Wording:
         return self.conclusion(incompatibility)
 
     def _requires(self, reason: Requires, incompatibility: Incompatibility) -> str:
+        """Return a clause such as "you require app (r.txt, line 1)" or "app ≥ 2 requires lib"."""
         requirement = reason.requirement
-        if not reason.parent:
-            verb = "you require"
-            where = f" ({reason.origin})"
+        if reason.parent:
+            verb, where = f"{self._requiring_versions(reason, incompatibility)} requires", ""
         else:
-            parents = [p for p in incompatibility.terms if self._is_parent(p, reason)]
-            versions = incompatibility.terms[parents[0]] if parents else 0
-            who = self.versions(parents[0], versions) if parents else reason.parent
-            verb, where = f"{who} requires", ""
+            verb, where = "you require", f" ({reason.origin})"
         line = str(Requirement(requirement.name, requirement.specifier, requirement.extras))
+        # For one environment the marker is simply true. For several, it says which are affected.
         if requirement.marker and self.provider.finder.request.universal:
             line += f" ; {requirement.marker}"
+        # The specifier is the override's. Without this remark, the user would look for it in the
+        # package's metadata in vain.
         overrides = self.provider.finder.overrides.get(requirement.name)
         if overrides:
             where += f" (your override, {overrides[0].origin})"
         return f"{verb} {line}{where}{self._unmatched(reason)}"
 
+    def _requiring_versions(self, reason: Requires, incompatibility: Incompatibility) -> str:
+        """Return all versions that have a requirement.
+
+        `reason.parent` names only the first that the solver has tried. For each further one with
+        the same requirement, the solver has widened the term.
+        """
+        for package, versions in incompatibility.terms.items():
+            if self._is_parent(package, reason):
+                return self.versions(package, versions)
+        return reason.parent
+
     def subject(self, incompatibility: Incompatibility) -> tuple[Package, Package] | None:
         """Return (parent, child) for a requirement of a version on a project."""
+        # None is a result too, so the ellipsis marks one that is not computed yet.
         known = self._subjects.get(id(incompatibility), ...)
         if known is ...:
             known = self._subjects[id(incompatibility)] = self._subject(incompatibility)
@@ -337,6 +399,8 @@ class Wording:
             for p in incompatibility.terms
             if p not in {parent, ROOT} and self.provider.keys[p].name == name
         ]
+        # The user's requirements are never grouped: each has an origin to name. One that no version
+        # matches has no term for its child, and keeps its own remark.
         return (parent, children[0]) if parent != ROOT and children else None
 
     def group(self, facts: list[Incompatibility]) -> str:
@@ -347,11 +411,13 @@ class Wording:
         parents = admitted = 0
         for fact in facts:
             parents |= fact.terms[parent]
+            # The term of the child has the versions that the requirement forbids.
             admitted |= self.provider.universe(child) & ~fact.terms[child]
         who, what = self.versions(parent, parents), _any_of(self.versions(child, admitted))
         return f"{who} requires {what} ({len(facts)} requirements, each version its own)"
 
     def _is_parent(self, package: Package, reason: Requires) -> bool:
+        """Return whether a package has the requirement. `reason.parent` is like "foo[bar] 1.0"."""
         return package != ROOT and reason.parent.startswith(f"{self.provider.keys[package]} ")
 
     def _unmatched(self, reason: Requires) -> str:
@@ -397,27 +463,31 @@ class Wording:
         """Return that no wheel fits, and what the wheels of the newest version are for."""
         candidates = self.provider.finder.candidates(self.provider.keys[package].name)
         assert candidates is not None
-        assert candidates.page is not None
         newest = versions.bit_length() - 1
-        files = candidates.page.files[len(candidates.universe) - newest]
+        files = candidates.listed_files(newest)
         wheels = [wheel for file in files if (wheel := wheel_name(file.filename))]
-        is_excluded = any(file.kind == "sdist" for file in files)
         source = "source distribution"
-        if is_excluded:
+        if any(file.kind == "sdist" for file in files):
+            # The page lists one, so "no source distribution" would look like an error of dpip.
             source = f"allowed {source} (--only-binary)"
         request = self.provider.finder.request
         platforms = {*request.target.tags.platforms, "any"}
-        here = [wheel for wheel in wheels if platforms.intersection(wheel.platforms)]
-        if here and not request.universal:
-            pythons = sorted({_python_of(tag) for wheel in here for tag in wheel.pythons})
-            which = _and([".".join(map(str, python)) for python in pythons])
+        for_this_platform = [wheel for wheel in wheels if platforms.intersection(wheel.platforms)]
+        if for_this_platform and not request.universal:
+            # Then it is the Python that does not fit, as with an old release on a new Python.
+            # Versions tell the user more than tags would.
+            pythons = {_python_of(tag) for wheel in for_this_platform for tag in wheel.pythons}
+            which = _and([".".join(map(str, python)) for python in sorted(pythons)])
             python = request.target.variables["python_version"]
             return f"{text} has no wheel for Python {python}, only for {which}, and no {source}"
-        tags = sorted({"-".join(map(".".join, wheel[3:])) for wheel in wheels})
-        more = f" and {len(tags) - MAX_TAGS} more" if len(tags) > MAX_TAGS else ""
-        which = candidates.universe.text(newest)
-        named = f" ({which} has wheels for {', '.join(tags[:MAX_TAGS])}{more})" if tags else ""
-        return f"{text} has no wheel for this platform and no {source}{named}"
+        clause = f"{text} has no wheel for this platform and no {source}"
+        tags = sorted({_tag_of(wheel) for wheel in wheels})
+        if not tags:
+            return clause
+        named = ", ".join(tags[:MAX_TAGS])
+        if len(tags) > MAX_TAGS:
+            named += f" and {len(tags) - MAX_TAGS} more"
+        return f"{clause} ({candidates.universe.text(newest)} has wheels for {named})"
 
     def _python(self) -> str:
         request = self.provider.finder.request
@@ -430,21 +500,30 @@ class Wording:
         return datetime.fromtimestamp(moment, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
     def conclusion(self, incompatibility: Incompatibility) -> str:
-        """Return a learned incompatibility as a clause."""
-        terms = {p: v for p, v in incompatibility.terms.items() if p != ROOT}
-        out = [self.versions(p, v) for p, v in terms.items() if not v & ABSENT]
-        needed = [
-            _any_of(self.versions(p, self.provider.universe(p) & ~v))
-            for p, v in terms.items()
-            if v & ABSENT
-        ]
+        """Return a learned incompatibility as a clause.
+
+        Its terms cannot all be true. A term without "not installed" says that a package is
+        installed in one of these versions. A term with it says that the package is *not* installed
+        in any of the others. So if all terms of the first kind are true, one of those other
+        versions is needed.
+        """
+        installed, needed = [], []
+        for package, versions in incompatibility.terms.items():
+            if package == ROOT:
+                continue  # It is always installed.
+            if versions & ABSENT:
+                others = self.provider.universe(package) & ~versions
+                needed.append(_any_of(self.versions(package, others)))
+            else:
+                installed.append(self.versions(package, versions))
+        who, what = " and ".join(installed), " or ".join(needed)
         if not needed:
-            together = " together" if len(out) > 1 else ""
-            return f"{_join(out)} cannot be used{together}"
-        what = " or ".join(needed)
-        if not out:
+            together = " together" if len(installed) > 1 else ""
+            return f"{who} cannot be used{together}"
+        if not installed:
             return f"{what} is needed"
-        return f"{_join(out)} {'requires' if len(out) == 1 else 'together require'} {what}"
+        verb = "requires" if len(installed) == 1 else "together require"
+        return f"{who} {verb} {what}"
 
     def listed(self, incompatibility: Incompatibility) -> tuple[str, ...]:
         """Return the versions that an obstacle affects, newest first."""
@@ -453,15 +532,21 @@ class Wording:
         return tuple(universe.text(number) for number in universe.members(versions))
 
     def versions(self, package: Package, versions: Versions, *, bridged: bool = True) -> str:
-        """Return a set of versions of a package as text."""
+        """Return a set of versions of a package as text, such as "lib ≥ 3, 1.2 to 1.4".
+
+        With `bridged`, ranges go on across unusable versions. Their requirements were never read,
+        so each yanked release would otherwise cut "every version of app requires lib" in two.
+        """
         key, universe = self.provider.keys[package], self.provider.universe_of(package)
         versions &= universe.released
         ignored = self._unusable.get(key.name, 0) & ~versions if bridged else 0
         if not versions:
             return f"a version of {key} that does not exist"
-        if not universe.released & ~(versions | ignored):
-            only = len(universe) == 1
-            return f"{key} {universe.text(1)}" if only else f"every version of {key}"
+        others = universe.released & ~(versions | ignored)
+        if not others:
+            if len(universe) == 1:
+                return f"{key} {universe.text(1)}"
+            return f"every version of {key}"
         runs = list(_runs(versions, ignored))
         written = [self._run(package, low, high) for low, high in runs[:MAX_RANGES]]
         more = f" and {len(runs) - MAX_RANGES} more ranges" if len(runs) > MAX_RANGES else ""
@@ -483,24 +568,24 @@ def _runs(versions: Versions, ignored: Versions) -> Iterable[tuple[int, int]]:
     while versions:
         high = versions.bit_length() - 1
         low = high
+        # Go down as far as there is no gap. Bit 0 is "not installed", and no version.
         while (versions | ignored) >> (low - 1) & 1 and low > 1:
             low -= 1
+        # A range may cross ignored versions, but must not end with one.
         while not versions >> low & 1:
             low += 1
         yield low, high
+        # What is left lies below this range.
         versions &= (1 << low) - 1
 
 
 def _any_of(versions: str) -> str:
-    """Return the text for "any of these versions"."""
+    """Return the text for "any of these versions": "requires lib", not "every version of lib"."""
     return versions.removeprefix("every version of ")
 
 
-def _join(parts: list[str]) -> str:
-    return " and ".join(parts)
-
-
 def _were(versions: str) -> str:
+    """Return the verb for a text from `Wording.versions`: the plural for ranges and lists."""
     return "were" if any(sign in versions for sign in ("≥", "≤", " to ", ",")) else "was"
 
 

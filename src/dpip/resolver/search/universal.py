@@ -9,6 +9,13 @@ impossible the set is split ("forked"), and the parts are solved one after the o
 * a version needs a newer Python than the oldest of the set, and the set has newer ones;
 * a version has no file for one of the required environments.
 
+A split is noticed in the middle of a search, which raises `Forked`. That search is dropped, and
+each part starts from the beginning; the facts that were fetched stay. For example, `a` is required
+for Python 3.12 and later, and its newest version 2 needs 3.13. The set splits at 3.13, and gives
+
+    a==1 ; python_full_version < '3.13'
+    a==2 ; python_full_version >= '3.13'
+
 The parts never overlap and together cover the whole set, so every environment has exactly one
 solution. Later parts prefer the versions of earlier ones. At the end, the marker of each pin is
 computed from the requirements that lead to it.
@@ -20,7 +27,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache, reduce
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 from packaging.version import Version
@@ -32,6 +39,7 @@ from dpip.resolver.names import wheel_name
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.result import Impossible, NeedMore, Pin, Solution, Statistics
 from dpip.resolver.search.single import EnvironmentSearch
+from dpip.resolver.solver.pubgrub import ROOT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -66,6 +74,7 @@ class EnvironmentSet:
         self.marker = marker
         lowest, _ = algebra.python_bounds(marker)
         self.oldest = lowest or Cut(Version("0"), after=False)
+        """The oldest Python of the set. A version that admits it admits all (decision 10)."""
         self._active: dict[tuple[str, str], bool] = {}
 
     def matches(self, marker: str, extra: str = "") -> bool:
@@ -89,6 +98,7 @@ class EnvironmentSet:
         Every part then reads metadata from the same files as a search for one environment.
         """
         wheel = wheel_name(filename)
+        # Compared with the whole target, and not with this part, so that all parts rank alike.
         if wheel is None or algebra.is_disjoint(wheel_tags.pythons(wheel), self.target.marker):
             return None
         rank = self.target.preferred.rank(filename)
@@ -99,6 +109,7 @@ class EnvironmentSet:
 
         Each requirement comes with the extra that requires it. Returns () if no split is needed.
         """
+        # For each project: the specifiers and URLs that are asked of it, by where they apply.
         groups: dict[str, dict[Marker, set[tuple[str, str]]]] = {}
         for each, extra in requirements:
             meaning = algebra.given_extra(algebra.from_text(each.marker), extra)
@@ -106,14 +117,21 @@ class EnvironmentSet:
             group.setdefault(and_(meaning, self.marker), set()).add((each.specifier, each.url))
         parts = [self.marker]
         for group in groups.values():
-            disagree = len(group) > 1 and len(set.union(*group.values())) > 1
+            # Both must differ. `a>=1` and `a<2` under one marker hold together, so a split would
+            # not separate them. `a>=1` under two markers is met by one version.
+            markers_differ = len(group) > 1
+            bounds_differ = len(set.union(*group.values())) > 1
             for meaning in group:
-                if disagree or self._is_newer(meaning):
-                    parts = [piece for part in parts for piece in _cut(part, meaning)]
+                if (markers_differ and bounds_differ) or self._is_newer(meaning):
+                    parts = _cut_all(parts, meaning)
         return self._parts(parts)
 
     def _is_newer(self, meaning: Marker) -> bool:
-        """Return whether a marker excludes the oldest Pythons of the set."""
+        """Return whether a marker excludes the oldest Pythons of the set.
+
+        Without a split, `a; python_version >= "3.13"` would need a version of `a` that also admits
+        the oldest Python, where it is never installed.
+        """
         lowest, _ = algebra.python_bounds(meaning)
         return lowest is not None and lowest > self.oldest
 
@@ -125,21 +143,32 @@ class EnvironmentSet:
         return self._parts(_cut(self.marker, algebra.between(PYTHON, max(bounds), None)))
 
     def platform_forks(self, files: Sequence[CandidateFile]) -> tuple[EnvironmentSet, ...] | None:
-        """Return () if the files cover the required ones, else the parts; None if none fit."""
+        """Check that the files of a version cover the required environments of this set.
+
+        Returns () if they do. If they miss one, returns the parts to solve separately, so that only
+        that environment has to take another version; or None if the set has no others.
+        """
         if any(file.kind == "sdist" for file in files):
-            return ()
+            return ()  # It can be built anywhere.
         covered: Marker = FALSE
         for file in files:
             wheel = wheel_name(file.filename)
             covered = or_(covered, TRUE if wheel is None else wheel_tags.platforms(wheel))
         for required in self.target.required:
             here = and_(self.marker, required)
+            # Any overlap will do: `sys_platform == "linux"` does not ask for a wheel for each
+            # machine that runs Linux.
             if algebra.is_possible(here) and algebra.is_disjoint(covered, here):
+                pieces = _cut(self.marker, required)
+                if len(pieces) < 2:
+                    return None
                 # The part with more candidates goes first: later parts prefer its versions.
-                return self._parts(_cut(self.marker, required)[::-1]) or None
+                inside, outside = pieces
+                return self._parts([outside, inside])
         return ()
 
     def _parts(self, parts: Sequence[Marker]) -> tuple[EnvironmentSet, ...]:
+        """Return the sets for the parts of a split; () if a single part is the set itself."""
         return tuple(EnvironmentSet(self.target, part) for part in parts) if len(parts) > 1 else ()
 
 
@@ -149,11 +178,17 @@ def _lowest(requires_python: str) -> tuple[Cut, ...]:
     return tuple(
         Cut(Version(clause.version), after=clause.operator == ">")
         for clause in lower_bounds(requires_python)
+        # `!=3.12.1` is ignored: a split at each excluded patch release would help nobody.
         if clause.operator in {">=", ">"}
     )
 
 
+def _cut_all(parts: Iterable[Marker], at: Marker) -> list[Marker]:
+    return [piece for part in parts for piece in _cut(part, at)]
+
+
 def _cut(part: Marker, at: Marker) -> list[Marker]:
+    """Return where in `part` a marker is true, then where it is false. Empty pieces are omitted."""
     pieces = (and_(part, at), and_not(part, at))
     return [piece for piece in pieces if algebra.is_possible(piece)]
 
@@ -162,6 +197,7 @@ def requested_environments(request: ResolveRequest) -> EnvironmentSet:
     """Return the environments of a universal request: its Python versions on any platform."""
     python = request.requires_python or f">={request.target.variables['python_version']}"
     marker: Marker = TRUE
+    # Each clause, such as `>=3.9`, becomes a comparison of `python_full_version`.
     for clause in python.split(","):
         operator = clause.strip().rstrip("0123456789.*abrc")
         version = clause.strip()[len(operator) :].strip()
@@ -176,8 +212,17 @@ def _split_by_urls(environments: EnvironmentSet, request: ResolveRequest) -> lis
     for given in (*request.requirements, *request.constraints, *request.overrides):
         if given.requirement.url and given.requirement.marker:
             meaning = algebra.from_text(given.requirement.marker)
-            parts = [piece for part in parts for piece in _cut(part, meaning)]
+            parts = _cut_all(parts, meaning)
     return [EnvironmentSet(environments.target, part) for part in parts]
+
+
+class _SolvedPart(NamedTuple):
+    """The solution for one part of the environments."""
+
+    environments: EnvironmentSet
+    pins: Sequence[Pin]
+    needed: dict[tuple[str, str], Marker]
+    """Where in this part each pin is needed, by name and version."""
 
 
 class UniversalSearch:
@@ -187,12 +232,16 @@ class UniversalSearch:
         self.request, self.facts = request, facts
         self.environments = requested_environments(request)
         everywhere = self.environments
+        # uv's setting `environments` limits what is solved. `self.environments` stays whole,
+        # because markers are written relative to it: a lock for Linux alone must say so at each
+        # pin.
         limits = [and_(everywhere.marker, algebra.from_text(each)) for each in request.environments]
         if limits:
             marker = reduce(or_, limits)
             everywhere = EnvironmentSet(everywhere.target, marker)
         self.waiting = _split_by_urls(everywhere, request)
-        self.solved: list[tuple[EnvironmentSet, list[Pin], dict[tuple[str, str], Marker]]] = []
+        """The parts that are left. The first is being solved."""
+        self.solved: list[_SolvedPart] = []
         self.statistics = Statistics()
         self.warnings: set[str] = set()
         self._search: EnvironmentSearch | None = None
@@ -202,11 +251,14 @@ class UniversalSearch:
         while self.waiting:
             environments = self.waiting[0]
             try:
+                # A search is kept while it waits for facts, and goes on where it stopped.
                 if self._search is None:
                     request = replace(self.request, preferences=self._preferences())
                     self._search = EnvironmentSearch(request, environments, self.facts)
                 outcome = self._search.run()
             except Forked as fork:
+                # What the solver has learned may not hold in a part, where fewer requirements
+                # apply. The parts take the place of their set, and may split again.
                 self._search = None
                 self.waiting[:1] = [part for part in fork.parts if isinstance(part, EnvironmentSet)]
                 continue
@@ -218,16 +270,18 @@ class UniversalSearch:
         return self._merge()
 
     def _preferences(self) -> dict[str, tuple[str, ...]]:
+        """Return the versions to try first, so that parts differ only where they must."""
         found: dict[str, tuple[str, ...]] = dict(self.request.preferences)
-        for _, pins, _ in self.solved:
-            for pin in pins:
+        for part in self.solved:
+            for pin in part.pins:
                 found[pin.name] = (*found.get(pin.name, ()), pin.version)
         return found
 
     def _finish_part(
         self, environments: EnvironmentSet, search: EnvironmentSearch, outcome: Solution
     ) -> None:
-        self.solved.append((environments, list(outcome.pins), pin_markers(search, environments)))
+        needed = pin_markers(search, environments)
+        self.solved.append(_SolvedPart(environments, outcome.pins, needed))
         self.statistics = Statistics(
             self.statistics.tries + outcome.statistics.tries,
             self.statistics.conflicts + outcome.statistics.conflicts,
@@ -237,21 +291,27 @@ class UniversalSearch:
         self._search = None
 
     def _add_environment(self, outcome: Impossible, environments: EnvironmentSet) -> Impossible:
+        """Say in an explanation which part has no solution, unless that is the whole."""
         where = algebra.text(environments.marker, self.environments.marker)
         return Impossible(replace(outcome.explanation, environment=where)) if where else outcome
 
     def _merge(self) -> Solution:
+        """Return one solution from those of the parts. A pin that several have appears once."""
         found: dict[tuple[str, str, str], tuple[Pin, Marker]] = {}
-        for _, pins, needed in self.solved:
-            for pin in pins:
-                where = needed.get((pin.name, pin.version), FALSE)
-                if algebra.is_possible(where):
-                    key = pin.name, pin.version, pin.url or pin.file.index
-                    before = found.get(key)
-                    found[key] = _merge_pin(before, pin, where)
+        for part in self.solved:
+            for pin in part.pins:
+                where = part.needed.get((pin.name, pin.version), FALSE)
+                if not algebra.is_possible(where):
+                    # The search looks at each marker alone. If `a` is needed on Windows only, and
+                    # requires `b` on Linux only, it has pinned a `b` that nobody needs.
+                    continue
+                # The same version from another URL or index is another package.
+                key = pin.name, pin.version, pin.url or pin.file.index
+                found[key] = _merge_pin(found.get(key), pin, where)
         everywhere = self.environments.marker
         ordered = sorted(found.values(), key=lambda each: (each[0].name, Version(each[0].version)))
-        texts = [algebra.text(part.marker, everywhere) for part, _, _ in self.solved]
+        # A part that is the whole has the empty marker: then nothing was split.
+        texts = [algebra.text(part.environments.marker, everywhere) for part in self.solved]
         return Solution(
             tuple(replace(pin, marker=algebra.text(where, everywhere)) for pin, where in ordered),
             self.statistics,
@@ -261,6 +321,7 @@ class UniversalSearch:
 
 
 def _merge_pin(before: tuple[Pin, Marker] | None, pin: Pin, where: Marker) -> tuple[Pin, Marker]:
+    """Join what two parts know of one version: each may have other files, extras and dependents."""
     if before is None:
         return pin, where
     other, elsewhere = before
@@ -281,21 +342,26 @@ def pin_markers(
     """Return the marker under which each pin of a solution is needed.
 
     A package is needed where a needed package requires it: follow the requirements from the
-    root until no marker grows.
+    root until no marker grows. That ends even if requirements form a cycle, because markers only
+    grow, and finitely many can be made from those in the requirements.
     """
     provider, decided = search.provider, search.decided
     needed: dict[int, Marker] = dict.fromkeys(decided, FALSE)
-    needed[0] = environments.marker
-    queue = [0]
+    needed[ROOT] = environments.marker
+    queue = [ROOT]
     while queue:
         package = queue.pop()
         for edge, marker in provider.links(package, decided[package]):
             wider = or_(needed[edge], and_(needed[package], marker))
+            # Equivalent markers are the same object.
             if wider is not needed[edge]:
                 needed[edge] = wider
                 queue.append(edge)
-    return {
-        (key.name, provider.universe_of(package).text(decided[package].bit_length() - 1)): where
-        for package, where in needed.items()
-        if package and not (key := provider.keys[package]).extra
-    }
+    found = {}
+    for package, where in needed.items():
+        key = provider.keys[package]
+        # An extra has no pin. It links to its project, which therefore has its marker too.
+        if package != ROOT and not key.extra:
+            version = provider.universe_of(package).text(decided[package].bit_length() - 1)
+            found[key.name, version] = where
+    return found
