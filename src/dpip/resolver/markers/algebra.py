@@ -6,9 +6,19 @@ whose branches are all equal are omitted, and equal nodes are the same object. E
 are therefore the *same object*, so "always true", "disjoint" and "implies" need one operation and
 one comparison by identity.
 
+For example, `python_version >= "3.12" and sys_platform != "win32"` is
+
+    python_full_version ─┬─ below 3.12 ─ FALSE
+                         └─ from 3.12 ── sys_platform ─┬─ "win32" ──── FALSE
+                                                       └─ any other ── TRUE
+
 A version variable has a branch for each range between "cuts" in the order of versions. A text
 variable has one for each value, and one for all others. A condition with a text operator such as
 `in` is treated as an independent Boolean variable.
+
+The module has three parts: nodes and the operations on them, from text to a diagram (`from_text`),
+and back to short text (`text`). A resolve for one environment needs none of it: `parser.py`
+evaluates its markers directly.
 
 These are Bryant's reduced ordered binary decision diagrams (ROBDD), with more than two branches.
 """
@@ -37,7 +47,7 @@ _ORDER = (
     "platform_machine",
     "implementation_name",
 )
-"""Order of variables. All others follow by name."""
+"""Order of variables. All others follow by name. `python_bounds` needs Python to be the first."""
 
 PYTHON = "python_full_version"
 _SYNONYMS = {
@@ -47,10 +57,16 @@ _SYNONYMS = {
     ("platform_python_implementation", "CPython"): ("implementation_name", "cpython"),
     ("platform_python_implementation", "PyPy"): ("implementation_name", "pypy"),
 }
+"""Two ways to say the same. Taken as independent, `platform_system == "Windows"` and
+`sys_platform == "linux"` could both be true, and requirements under them would seem to conflict."""
 
 
 class Cut(NamedTuple):
-    """A point in the order of versions: directly before or after a version."""
+    """A point in the order of versions: directly before or after a version.
+
+    `>= 3.9` and `< 3.9` cut before 3.9, `> 3.9` and `<= 3.9` after it. No version lies on a cut,
+    so ranges need no open and closed ends, and cuts sort as tuples.
+    """
 
     version: Version
     after: bool
@@ -88,9 +104,12 @@ TRUE = Constant(value=True)
 FALSE = Constant(value=False)
 
 _nodes: dict[tuple[object, ...], Marker] = {}
+"""Every node, by its content. Only `_version_node` and `_text_node` make nodes, and look here
+first. Nodes are never freed, so the `id` of one can stand for it in keys."""
 
 
 def _version_node(variable: str, cuts: Iterable[Cut], branches: Iterable[Marker]) -> Marker:
+    """Return the one node for these ranges. A cut between equal branches is dropped."""
     kept_cuts: list[Cut] = []
     branch_list = list(branches)
     kept = branch_list[:1]
@@ -105,6 +124,7 @@ def _version_node(variable: str, cuts: Iterable[Cut], branches: Iterable[Marker]
 
 
 def _text_node(variable: str, branches: dict[str, Marker], otherwise: Marker) -> Marker:
+    """Return the one node for these values. A value that is treated like all others is dropped."""
     branching = {
         value: branches[value] for value in sorted(branches) if branches[value] is not otherwise
     }
@@ -117,12 +137,12 @@ def _text_node(variable: str, branches: dict[str, Marker], otherwise: Marker) ->
 
 def and_(left: Marker, right: Marker) -> Marker:
     """Return the conjunction of two markers."""
-    return _combine(left, right, FALSE, TRUE)
+    return _combine(left, right, zero=FALSE, one=TRUE)
 
 
 def or_(left: Marker, right: Marker) -> Marker:
     """Return the disjunction of two markers."""
-    return _combine(left, right, TRUE, FALSE)
+    return _combine(left, right, zero=TRUE, one=FALSE)
 
 
 def not_(marker: Marker) -> Marker:
@@ -151,6 +171,7 @@ def implies(left: Marker, right: Marker) -> bool:
 
 
 _combined: dict[tuple[int, int, int], Marker] = {}
+"""Results of `_combine`. Diagrams share nodes, so the same pair is reached on many paths."""
 
 
 def _combine(left: Marker, right: Marker, zero: Marker, one: Marker) -> Marker:
@@ -169,10 +190,16 @@ def _combine(left: Marker, right: Marker, zero: Marker, one: Marker) -> Marker:
 
 
 def _combine_nodes(left: Marker, right: Marker, zero: Marker, one: Marker) -> Marker:
+    """Combine two nodes branch by branch, for the variable that comes first in the order.
+
+    If only one of them tests that variable, the other is the same in each of its branches.
+    """
     assert not isinstance(left, Constant)
     assert not isinstance(right, Constant)
     first = min(left, right, key=lambda node: _rank(node.variable))
     if isinstance(first, VersionNode):
+        # With the cuts of both, each node has one branch for each range: `< 3.10` and `>= 3.8` give
+        # three ranges.
         cuts = sorted(set(_cuts(left, first.variable)) | set(_cuts(right, first.variable)))
         lefts, rights = (_along(node, first.variable, cuts) for node in (left, right))
         pairs = zip(lefts, rights, strict=True)
@@ -209,6 +236,7 @@ def _along(node: Marker, variable: str, cuts: list[Cut]) -> list[Marker]:
     branches, place = [], 0
     for cut in cuts:
         branches.append(node.branches[place])
+        # The node's branch changes only at its own cuts.
         if place < len(node.cuts) and node.cuts[place] == cut:
             place += 1
     return [*branches, node.branches[place]]
@@ -224,6 +252,7 @@ def _under(node: Marker, variable: str, value: str | None) -> Marker:
 
 
 def _map(marker: Marker, change: Callable[[Constant], Marker]) -> Marker:
+    """Return a diagram with other leaves. A node that several paths share is visited once."""
     done: dict[int, Marker] = {}
 
     def walk(node: Marker) -> Marker:
@@ -278,31 +307,40 @@ def _from_node(node: parser.Node) -> Marker:
 
 
 def _comparison(node: Comparison) -> Marker:
+    """Return the diagram of a single comparison."""
     if node.variable in parser.VERSIONS:
         try:
             return _versions(node)
         except InvalidVersion:
-            pass
+            pass  # As in `python_version == "dev"`. It is compared as text then (PEP 508).
     if node.operator in {"==", "===", "!="}:
         variable, value = _SYNONYMS.get(
             (node.variable, node.literal), (node.variable, node.literal)
         )
         equal = _text_node(variable, {value: TRUE}, FALSE)
         return not_(equal) if node.operator == "!=" else equal
+    # What `"arm" in platform_machine` is true for cannot be listed. So the whole condition becomes
+    # the name of a variable, whose value "" means true. Nothing relates it to `platform_machine ==
+    # "arm64"`: markers may seem to overlap that do not, but never the other way round.
+    # `not in` shares the variable of `in`, so that at least these two exclude each other.
     negated = node.operator == "not in"
     operator = "in" if negated else node.operator
-    is_reversed = f"{node.literal!r} {operator} {node.variable}"
-    name = is_reversed if node.is_reversed else f"{node.variable} {operator} {node.literal!r}"
+    if node.is_reversed:
+        name = f"{node.literal!r} {operator} {node.variable}"
+    else:
+        name = f"{node.variable} {operator} {node.literal!r}"
     condition = _text_node(name, {"": TRUE}, FALSE)
     return not_(condition) if negated else condition
 
 
 def _versions(node: Comparison) -> Marker:
+    """Return the diagram of a comparison of versions. Raises InvalidVersion."""
     operator, literal = node.operator, node.literal
     if operator in {"in", "not in"}:
+        # `python_version in "2.6 2.7"` is a test for a substring, but is meant as a list.
         found: Marker = FALSE
-        for word in literal.replace(",", " ").split():
-            found = or_(found, _versions(Comparison(node.variable, "==", word)))
+        for version in literal.replace(",", " ").split():
+            found = or_(found, _versions(Comparison(node.variable, "==", version)))
         return found if operator == "in" else not_(found)
     if node.variable == "python_version":
         return _python_version(operator, literal)
@@ -310,26 +348,38 @@ def _versions(node: Comparison) -> Marker:
 
 
 def _python_version(operator: str, literal: str) -> Marker:
-    """Express python_version by python_full_version: "3.10" is every 3.10.x."""
+    """Express python_version by python_full_version: "3.10" is every 3.10.x.
+
+    Only with one variable for both can `python_version < "3.10"` be seen to exclude
+    `python_full_version >= "3.10.2"`.
+    """
     if operator == "~=" or literal.endswith(".*"):
         return _interval(PYTHON, operator, literal)
     bound = Version(literal)
-    own = Version(f"{bound.major}.{bound.minor}")
-    following = Cut(Version(f"{bound.major}.{bound.minor + 1}"), after=False)
-    starting = Cut(own, after=False)
-    exact = bound == own
+    minor = Version(f"{bound.major}.{bound.minor}")
+    start = Cut(minor, after=False)
+    end = Cut(Version(f"{bound.major}.{bound.minor + 1}"), after=False)
+    # python_version has two parts, also on Python 3.10.4. So it never equals "3.10.2": it is lower
+    # on every 3.10.x, and higher from 3.11 on.
+    can_be_equal = bound == minor
     match operator:
         case "==" | "===" | "!=":
-            same = between(PYTHON, starting, following) if exact else FALSE
+            same = between(PYTHON, start, end) if can_be_equal else FALSE
             return not_(same) if operator == "!=" else same
+        case ">=" if can_be_equal:
+            return between(PYTHON, start, None)
         case ">=" | ">":
-            return between(PYTHON, starting if exact and operator == ">=" else following, None)
+            return between(PYTHON, end, None)
+        case "<" if can_be_equal:
+            return between(PYTHON, None, start)
         case _:
-            return between(PYTHON, None, starting if exact and operator == "<" else following)
+            return between(PYTHON, None, end)
 
 
 def _interval(variable: str, operator: str, literal: str) -> Marker:
     if literal.endswith(".*") or operator == "~=":
+        # Both keep a prefix fixed, and end where its last number is one higher: `== 3.9.*` and `~=
+        # 3.9.2` end before 3.10, `~= 3.9` before 4.
         written = Version(literal.removesuffix(".*"))
         prefix = written.release if operator != "~=" else written.release[:-1]
         upper = Version(".".join(map(str, (*prefix[:-1], prefix[-1] + 1))))
@@ -363,7 +413,11 @@ def between(variable: str, lower: Cut | None, upper: Cut | None) -> Marker:
 
 @lru_cache(maxsize=1)
 def _possible() -> Marker:
-    """Return the marker of environments that can exist: sys_platform determines os_name."""
+    """Return the marker of environments that can exist: sys_platform determines os_name.
+
+    These are no synonyms, because several systems are "posix". Without this, a split could leave a
+    part for Linux with `os_name == "nt"`, and fail to solve it.
+    """
     found: Marker = TRUE
     for system, family in (("win32", "nt"), ("linux", "posix"), ("darwin", "posix")):
         implied = or_(from_text(f"sys_platform != {system!r}"), from_text(f"os_name == {family!r}"))
@@ -373,6 +427,7 @@ def _possible() -> Marker:
 
 def python_bounds(marker: Marker) -> tuple[Cut | None, Cut | None]:
     """Return the lowest and the highest Python of a marker. None means no bound."""
+    # Python is first in `_ORDER`: a diagram tests it at its root, or not at all.
     if not isinstance(marker, VersionNode) or marker.variable != PYTHON:
         return None, None
     open_below = marker.branches[0] is not FALSE
@@ -395,17 +450,21 @@ Clause = tuple[str, ...]
 """Conditions joined by `and`."""
 
 NEVER = "python_version < '0'"
+"""Markers have no word for false."""
 
 
 def text(marker: Marker, within: Marker = TRUE) -> str:
     """Return short marker text that is equivalent in all environments of `within`.
 
-    Returns "" if the marker is always true there.
+    Returns "" if the marker is always true there. In a lock file for Python 3.12 and later, no pin
+    needs to repeat that bound.
     """
     if implies(within, marker):
         return ""
     if is_disjoint(within, marker):
         return NEVER
+    # A path also has the conditions of the branches that it did not take. The second path of `A or
+    # B` is `not A and B`, of which `B` is enough.
     clauses = [_shorten(clause, marker, within) for clause in _paths(marker)]
     kept = _remove_redundant(
         sorted(set(clauses), key=lambda clause: (len(clause), clause)), marker, within
@@ -430,7 +489,9 @@ def _paths(marker: Marker, before: Clause = ()) -> Iterator[Clause]:
 
 
 def _options(node: TextNode) -> Iterator[tuple[Clause, Marker]]:
+    """Yield each branch of a node with the conditions that lead to it."""
     if node.values == ("",):
+        # The variable is a whole condition, see `_comparison`.
         yield (node.variable,), node.branches[0]
         yield (_negated(node.variable),), node.otherwise
         return
