@@ -4,6 +4,17 @@ The solver's thread reads facts that are in memory or in the cache. For missing 
 `FactRequest`; `fetch` starts all its requests at once and waits for a fact that the solver needs.
 Prefetching continues in the background: the order in which facts arrive affects how long a run
 takes, but not its result.
+
+Three rules keep it so:
+
+* A fact never changes. If the cache and a worker both bring one, the first stays.
+* A failed request is remembered, and raised only if the solver needs that fact. A prediction may
+  ask for a project that the solution does without, and its failure must not end the run.
+* Of several failures, the one that the solver has asked for first is raised.
+
+A worker that has brought a fact also starts the requests that will probably follow from it
+(`FollowUp`): from a page to the metadata of its best version, and from there to the pages of its
+requirements. So the requests run ahead through the graph while the solver is busy.
 """
 
 from __future__ import annotations
@@ -17,7 +28,7 @@ from dpip.base.errors import DpipError
 from dpip.base.threads import WorkerPool
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.names import normalize, version, wheel_name
-from dpip.resolver.search.facts import Dependencies
+from dpip.resolver.search.facts import Dependencies, split_page_key
 from dpip.resolver.search.requirement_chain import PROJECT_KEY
 
 if TYPE_CHECKING:
@@ -77,6 +88,7 @@ class FactFetcher:
         self._workers = WorkerPool(MAX_CONCURRENT)
         self._progress = progress
         self._facts: dict[Hashable, Any] = {}
+        """By ("page", name), ("file", URL) or ("direct", URL), as in the next three."""
         self._failed: dict[Hashable, DpipError] = {}
         self._pending: set[Hashable] = set()
         self._checked_cache: set[Hashable] = set()
@@ -102,6 +114,7 @@ class FactFetcher:
 
     def direct(self, url: str) -> DirectReference | UnavailableFact | None:
         """Return the package that a direct reference points to, if it was read."""
+        # No cache is asked: what is in a folder or at a URL can change at any time.
         found: DirectReference | UnavailableFact | None = self._lookup(
             ("direct", url), lambda: None
         )
@@ -129,6 +142,7 @@ class FactFetcher:
         needed = [self._fetch_direct(url) for url in request.direct]
         needed += [self._fetch_page(name, request.follow_up) for name in request.projects]
         needed += [self._fetch_file(file, request.follow_up) for file in request.metadata]
+        # These are guesses, so they are neither waited for nor followed further.
         for file in request.ahead:
             self._fetch_file(file)
         self._wait_for_any(needed, timeout)
@@ -139,7 +153,7 @@ class FactFetcher:
             if file is not None:
                 self._fetch_file(file, follow_up)
 
-        project = name.partition(" ")[0]  # See `page_key`.
+        project, _index = split_page_key(name)
         return self._start(("page", name), lambda: self._pages.project(name), project, then)
 
     def _fetch_file(self, file: CandidateFile, follow_up: FollowUp | None = None) -> Hashable:
@@ -154,12 +168,14 @@ class FactFetcher:
         return self._start(("direct", url), partial(self._readers.direct_urls.read, url))
 
     def _lookup(self, key: Hashable, load: Callable[[], Any]) -> Any:
+        """Return a fact from memory, else from the cache through `load`, else None."""
         found = self._facts.get(key)
         if found is None and key not in self._checked_cache:
             # The cache is read once: facts that arrive later are added to `_facts`.
             self._checked_cache.add(key)
             found = load()
             if found is not None:
+                # A worker may have brought it meanwhile; then that one counts.
                 with self._changed:
                     found = self._facts.setdefault(key, found)
         return found
@@ -171,7 +187,11 @@ class FactFetcher:
         project: str = "",
         then: Callable[[Any], None] = lambda _found: None,
     ) -> Hashable:
-        """Run `read` in a worker thread, which then calls `then` with the result."""
+        """Run `read` in a worker thread, which then calls `then` with the result.
+
+        Returns `key`. Nothing is started for a fact that is known or on its way: the solver names
+        it again in each round until it is there.
+        """
         with self._changed:
             if key in self._facts or key in self._pending:
                 return key
@@ -189,12 +209,16 @@ class FactFetcher:
         try:
             found = read()
         except DpipError as error:
+            # With this name, the message can say what has required the project
+            # (`requirement_chain.py`).
             if project:
                 error.context[PROJECT_KEY] = project
             self._finish(key, None, error)
         except OSError as error:
+            # Errors of the network are DpipErrors already. This one is from the disk.
             self._finish(key, None, CannotWrite.because(error))
         except BaseException as error:  # noqa: BLE001 - re-raised in the waiting thread
+            # Otherwise the fact would stay pending, and the solver would wait for ever.
             self._finish(key, None, _WorkerCrashed(error))
         else:
             self._finish(key, found, None)
@@ -214,10 +238,13 @@ class FactFetcher:
     def _wait_for_any(self, needed: Sequence[Hashable], timeout: float | None) -> None:
         """Wait for one of `needed`, and a moment longer for others that arrive together with it."""
         with self._changed:
-            pending = self._count_pending(needed)
-            while pending and pending == self._count_pending(needed):
+            pending_before = self._count_pending(needed)
+            # Every fact that arrives wakes this thread, also one that was only prefetched.
+            while pending_before and self._count_pending(needed) == pending_before:
                 if not self._changed.wait(timeout):
-                    return
+                    return  # Only the search for hints has a time-out, and goes without the fact.
+            # Responses to one round come close together. Without this, the solver would run again
+            # for each of them.
             self._changed.wait_for(lambda: not self._count_pending(needed), timeout=BATCH_DELAY)
             for key in needed:
                 if key in self._failed:
@@ -229,6 +256,7 @@ class FactFetcher:
 
 
 def _project_of(filename: str) -> str:
+    """Return the project name in the name of a wheel or a source archive."""
     wheel = wheel_name(filename)
     return wheel.name if wheel else normalize(filename.rpartition("-")[0])
 

@@ -1,7 +1,17 @@
 """The resolver: fetches facts from indexes, and runs the solver on them.
 
-`Resolver` connects the search, which does no I/O, with the modules that fetch pages, metadata and
-files. It also resolves the requirements of isolated builds, see `BuildRequirements`.
+The search does no I/O: it runs until it lacks a fact, and says which. `run_session` is the loop
+that fetches these and lets it go on. `Resolver` owns the parts that do the fetching:
+
+    facts (`fetcher.py`) ─┬─ indexes ────── project pages
+                          ├─ metadata ───── dependencies of listed files ─┐
+                          └─ direct_urls ── folders, URLs, repositories ──┴─ sdist_reader
+
+The last may have to build a source archive to learn its dependencies. A build has requirements of
+its own, so a resolve can contain further resolves, see `BuildRequirements`.
+
+Each part is created on first use, and the slow ones are imported only then: most resolves meet no
+direct reference, and build nothing.
 """
 
 from __future__ import annotations
@@ -96,6 +106,7 @@ class Resolver:
         self.transport = Transport(
             (*config.indexes, *config.logins),
             config.connection,
+            # Offline, a proxy that caches may still be asked, but only for what it has already.
             only_cached=config.offline and config.proxy is not ProxyKind.PLAIN,
         )
         self._progress = progress
@@ -121,7 +132,8 @@ class Resolver:
         except DpipError as error:
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
         if self.config.find_links and isinstance(outcome, Solution):
-            # Other files without a hash take a download, which is left to callers that need it.
+            # A folder lists no hashes, but its files are cheap to hash. Other files without one
+            # take a download, which is left to callers that need it.
             return with_hashes(outcome, self.downloads, is_on_disk)
         return outcome
 
@@ -139,9 +151,14 @@ class Resolver:
         return download_pins.download(pins, directory, self.downloads, progress)
 
     def wheel(self, pin: Pin, build_requirements: BuildRequirements | None = None) -> Path:
-        """Return a pin's wheel, downloaded or built. Raises DpipError."""
+        """Return a pin's wheel, downloaded or built. Raises DpipError.
+
+        `build_requirements` is given if the wheel is itself needed for a build.
+        """
         file = pin.file
-        if pin.url and file.sha256 is None:
+        if not pin.has_file:
+            # A folder or a repository has no hash to cache its wheel by. It is built in each run,
+            # but only once.
             if pin.url not in self._built:
                 reader = (build_requirements or self).direct_urls
                 self._built[pin.url] = reader.wheel(pin.url, self._directory / "built")
@@ -152,6 +169,7 @@ class Resolver:
         built = sorted((path.parent / "built").glob("*.whl"))
         # dpip on another Python may have built one.
         built = [wheel for wheel in built if current_target().rank(wheel.name) is not None]
+        # Options such as --config-settings may give another wheel than that of a plain build.
         if built and not self.config.builds:
             return built[0]
         return self._build(path, file.filename, build_requirements or self._build_requirements)
@@ -160,6 +178,7 @@ class Resolver:
         """Build the wheel of a source archive, and move it into the cache when it is complete."""
         from dpip.resolver.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
 
+        # `wheel` never looks into the second folder, so later plain runs do not get such a wheel.
         target = path.parent / ("built-otherwise" if self.config.builds else "built")
         target.mkdir(parents=True, exist_ok=True)
         with self.processes.temporary_directory("dpip-sdist-", target) as directory:
@@ -174,6 +193,7 @@ class Resolver:
 
     def stop(self) -> None:
         """Stop requests and builds, and close connections."""
+        # `cached_property` keeps a part there. One that was never used is not created to be closed.
         if "facts" in self.__dict__:
             self.facts.close()
         if "processes" in self.__dict__:
@@ -304,6 +324,7 @@ class BuildRequirements:
         if name in self._chain:
             chain = " > ".join((*self._chain, name))
             raise BuildFailed(f"{where} requires itself to build ({chain})")
+        # A build requirement may have only a source archive too. Its build sees the longer chain.
         inner = BuildRequirements(self._resolver, self._pages, (*self._chain, name))
         facts = inner.facts()
         try:
@@ -338,7 +359,12 @@ def _project_of(where: str) -> str:
 
 
 def _reason(line: str) -> str:
-    """Return the reason in the last sentence of an explanation, without its standard phrases."""
+    """Return the reason in the last sentence of an explanation, without its standard phrases.
+
+    "You require" and "your requirements" would be wrong here: these are the requirements of a
+    build. Of "Because you require x ([build-system] requires), but no index has a project x, your
+    requirements cannot be satisfied.", what is left is "no index has a project x".
+    """
     _, _, rest = line.partition(f"({BUILD_ORIGIN})")
     reason = (rest or line).removesuffix(f", {CONCLUSION}.")
     return reason.removeprefix(",").strip().removeprefix("and ").removeprefix("but ")[:MAX_REASON]
@@ -352,6 +378,7 @@ def _build_request(
         for line in requires
     )
     constraints = options.constraints if options else ()
+    # The build runs on this Python and this machine, whatever the outer resolve is for.
     return ResolveRequest(given, current_target(), constraints, sources=tuple(sources))
 
 
@@ -375,6 +402,8 @@ def run_session(
         if not session.is_impossible:
             fetch(outcome.needed)
             continue
+        # There is no solution, and the user has seen why. What is fetched now only serves the
+        # hints.
         try:
             fetch(outcome.needed, time.left())
         except DpipError:
@@ -383,7 +412,11 @@ def run_session(
 
 
 class _TimeForHints:
-    """The time for hints begins when it is first asked for."""
+    """The time for hints begins when it is first asked for, that is, when the search has failed.
+
+    A hint is found by solving again with a changed request, which takes about as long as the search
+    did. So hints get as much time as that has taken, within the two limits in `Timeouts`.
+    """
 
     def __init__(self) -> None:
         self.start = monotonic()
@@ -393,8 +426,8 @@ class _TimeForHints:
         now = monotonic()
         if self.end is None:
             timeouts = Timeouts.from_environment()
-            shortest, longest = timeouts.hints, timeouts.longest_hints
-            self.end = now + min(max(shortest, now - self.start), longest)
+            search_took = now - self.start
+            self.end = now + min(max(timeouts.hints, search_took), timeouts.longest_hints)
         return max(0.0, self.end - now)
 
     def is_up(self) -> bool:

@@ -7,6 +7,17 @@ If one source fails, the next is tried. A host whose metadata files are mostly m
 something else, is not asked for metadata files for an hour. An error that the author made in the
 metadata is no reason to read it from somewhere else. Such files, and source archives that failed
 to build, are remembered for an hour too.
+
+A file that cannot be read does not end the resolve. The result is an `UnavailableFact`, and the
+solver goes on to another file or version. Its cause says whether another attempt could help:
+
+    invalid         no: the metadata has an error, or the build has failed by itself
+    build-failed    perhaps: the build was stopped, or could not get what it requires
+    broken          perhaps: the host has refused the file, or has sent something else
+    offline         yes, with a network
+
+Only the first is cached. But if the wheel's host cannot be reached at all, that is raised: an
+outage must not make the solver choose an older version.
 """
 
 from __future__ import annotations
@@ -45,6 +56,8 @@ if TYPE_CHECKING:
 
 DAY = 86400.0
 HOUR = 3600.0
+DISTRUSTED = -1_000_000
+"""A balance of `MetadataFileTrust` that the correct files of one run cannot make up for."""
 
 
 class HostRangeCache:
@@ -69,7 +82,12 @@ class HostRangeCache:
 
 
 class MetadataFileTrust:
-    """Remembers in the cache for an hour which hosts have unreliable metadata files."""
+    """Remembers in the cache for an hour which hosts have unreliable metadata files.
+
+    A host that copies the pages of another index may promise metadata files that it does not have.
+    Then each wheel would cost a request in vain. But a few missing files among many are no reason
+    to give up the cheapest source, so both are counted.
+    """
 
     def __init__(self, cache: ResolveCache, now: float) -> None:
         self._cache = cache
@@ -93,24 +111,31 @@ class MetadataFileTrust:
 
     def record_mismatch(self, host: str) -> None:
         """Stop asking a host after a file with a wrong hash or wrong content."""
-        self._add(host, -1_000_000)
+        self._add(host, DISTRUSTED)
 
     def _balance_of(self, host: str) -> int:
         if host not in self._balance:
             known = self._cache.host(host, "no-metadata", self._now)
-            self._balance[host] = -1_000_000 if known else 0
+            self._balance[host] = DISTRUSTED if known else 0
         return self._balance[host]
 
     def _add(self, host: str, change: int) -> None:
         with self._lock:
             before = self._balance_of(host)
             self._balance[host] = after = before + change
+        # Later runs only need the verdict. It can turn back, because requests that were sent before
+        # it fell may still succeed.
         if (before < 0) != (after < 0):
             self._cache.put_host(host, "no-metadata", int(after < 0), self._now + HOUR)
 
 
 class MetadataReader:
-    """Reads the dependencies of listed files. Thread-safe."""
+    """Reads the dependencies of listed files. Thread-safe.
+
+    `builder` returns the reader of source archives, which is slow to import. Without `keep_builds`,
+    nothing about source archives is read from the cache or written to it: a build with options
+    such as --config-settings may find other dependencies than a plain one.
+    """
 
     def __init__(
         self,
@@ -137,21 +162,23 @@ class MetadataReader:
 
     def cached(self, file: CandidateFile) -> Dependencies | None:
         """Return the cached dependencies of a file, or None."""
-        return cached_records.load(self._cache, file) if self._is_kept(file) else None
+        return cached_records.load(self._cache, file) if self._is_cacheable(file) else None
 
-    def _is_kept(self, file: CandidateFile) -> bool:
+    def _is_cacheable(self, file: CandidateFile) -> bool:
         """Return whether another run would read the same dependencies."""
         return self._keep_builds or file.kind == "wheel"
 
     def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a file from the first source that works."""
         known: Dependencies | UnavailableFact | None = self.cached(file)
-        if known is None and not self._refresh and self._is_kept(file):
+        # --refresh forgets only failures. Dependencies are cached by the hash of their file, and
+        # cannot be out of date.
+        if known is None and not self._refresh and self._is_cacheable(file):
             known = cached_records.load_failure(self._cache, file, self._now)
         if known is not None:
             return known
         found = self._read(file)
-        if not self._is_kept(file):
+        if not self._is_cacheable(file):
             return found
         if isinstance(found, Dependencies):
             cached_records.save(self._cache, file, found)
@@ -160,6 +187,7 @@ class MetadataReader:
         return found
 
     def _read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
+        """Read without the cache, and turn errors into the causes above. Raises Unreachable."""
         if not is_readable(file.url):
             return UnavailableFact("broken", f"{file.filename}: invalid URL on the index page")
         try:
@@ -171,6 +199,8 @@ class MetadataReader:
             return UnavailableFact(cause, error.message)
         except (BadMetadata, BadAnswer, HashMismatch, HttpFailure) as error:
             return UnavailableFact("broken", error.message)
+        # So far, BadMetadata has meant that the wrong bytes have arrived. From here on they are the
+        # right ones, and the error is the author's: an invalid requirement or version.
         try:
             return records.from_metadata(read, file.filename)
         except BadMetadata as error:
@@ -181,10 +211,13 @@ class MetadataReader:
         return identified(self._builder().metadata(path, file.filename), file)
 
     def _wheel(self, file: CandidateFile) -> CoreMetadata:
-        cached = self._downloads.cached(file.sha256, file.filename)
-        if cached is not None or file.url.startswith("file:"):
-            path = cached or self._downloads.get(file.url, file.filename, file.sha256)[0]
+        """Read the metadata of a wheel from the first source that has it."""
+        path = self._downloads.cached(file.sha256, file.filename)
+        if path is None and file.url.startswith("file:"):
+            path, _ = self._downloads.get(file.url, file.filename, file.sha256)
+        if path is not None:
             return identified(wheel_metadata(path, file.filename), file)
+        # Behind a proxy that caches, requests go on offline: it may have the answers.
         if self._offline and not self._transport.only_cached:
             raise NotOffline(f"the metadata of {file.filename} is not cached")
         text = self._metadata_file(file)
@@ -192,6 +225,7 @@ class MetadataReader:
             try:
                 return identified(text, file)
             except BadMetadata:
+                # It is no metadata, or that of another release. The wheel itself may be fine.
                 self._metadata_files.record_mismatch(_host(file.url))
         return identified(self._by_ranges(file), file)
 
@@ -202,6 +236,7 @@ class MetadataReader:
         host = _host(file.url)
         if file.metadata_sha256 is None or not self._metadata_files.is_trusted(host):
             return None
+        # A link may end in `#sha256=…`; the suffix belongs to the path before it.
         url = file.url.partition("#")[0] + ".metadata"
         try:
             with self._transport.send(Request(url, {"Accept-Encoding": "gzip"})) as response:
@@ -210,7 +245,10 @@ class MetadataReader:
                     return None
                 text = response.read(core_metadata.MAX_SIZE)
         except (BadAnswer, NotOffline, Unreachable):
+            # This says nothing about the host's metadata files, so it is not counted. If the host
+            # is down, the request for the wheel will report it.
             return None
+        # A page may offer a metadata file without giving its hash (PEP 658).
         if file.metadata_sha256 not in {"", sha256(text).hexdigest()}:
             self._metadata_files.record_mismatch(host)
             return None
@@ -238,6 +276,8 @@ class MetadataReader:
                 memory=self._memory,
                 spool=spool,
             )
+            # The reader of wheels does no I/O: it names the ranges that it needs, and `zips.run`
+            # gets them.
             steps = archive_metadata.wheel_metadata(
                 file.filename, remote.size, whole=remote.is_whole
             )
@@ -252,6 +292,10 @@ class MetadataReader:
         return text
 
     def _keep(self, whole: Path, file: CandidateFile) -> None:
+        """Keep a wheel that has arrived whole, so that it is not downloaded again to install it.
+
+        Unlike its parts, it can be checked against its hash. Raises HashMismatch.
+        """
         path, digest = self._downloads.add(whole, file.filename)
         if file.sha256 not in {None, digest}:
             shutil.rmtree(path.parent, ignore_errors=True)
@@ -269,6 +313,8 @@ def identified(text: bytes, file: CandidateFile) -> CoreMetadata:
     """Parse METADATA. Raises BadMetadata if it belongs to another project or version."""
     found = core_metadata.parse(text, file.filename)
     wheel = wheel_name(file.filename)
+    # The name of an old source archive, such as a-b-1.0-2.tar.gz, does not show where the project
+    # ends. So the name is taken from the metadata, and the file name must begin with it.
     name = wheel.name if wheel else normalize(found.name)
     claimed = file_version(file.filename, name)
     if claimed is None:
