@@ -3,6 +3,16 @@
 Whatever is read is added to one `Inputs`. `dpip resolve` and `dpip pack` leave local folders to the
 resolver, which may build them. Commands that never run a project's code (`dpip prefetch`, mirrors)
 use `resolver/without_builds.py`, which puts the dependencies of such folders in their place.
+
+A project contributes three things, at different times:
+
+* Its *settings*, such as indexes and constraints, apply as soon as it is first named (`_use`).
+  They are those of the root of its workspace, and apply once for all members.
+* Its *sources* say where packages come from, and may hold for one extra or group only. So they wait
+  for `finish`, when all of `--extra` and `--group` are known.
+* Its *requirements* wait with them, because a source replaces the URL in a requirement.
+
+docs/reference/project-files.md says which files and keys are obeyed.
 """
 
 from __future__ import annotations
@@ -42,7 +52,8 @@ if TYPE_CHECKING:
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.project.files import ProjectFiles
 
-PROJECT_FILES = (PROJECT_FILE, "setup.py", "setup.cfg")
+SETUPTOOLS_FILES = ("setup.py", "setup.cfg")
+PROJECT_FILES = (PROJECT_FILE, *SETUPTOOLS_FILES)
 
 
 def is_project(path: str | Path) -> bool:
@@ -76,8 +87,10 @@ class ProjectReader:
         self._directory = directory.absolute()
         self._environ = environ
         self._keep_going = keep_going
-        self._projects: dict[tuple[Path, str], _Used] = {}
+        self._projects: dict[tuple[Path, str], _UsedParts] = {}
+        """By folder, and by the name of a script: each script is a project of its own."""
         self._configured: set[tuple[Path, str]] = set()
+        """The roots of workspaces, and the scripts, whose settings have been applied."""
 
     def add_requirement(
         self, text: str, *, editable: bool = False, origin: str = "the command line"
@@ -92,7 +105,9 @@ class ProjectReader:
 
     def add_requirements_file(self, location: str, *, constraints: bool = False) -> None:
         """Add a file in pip's format. If it requires the project here, its settings apply."""
-        if is_lock(name := PurePath(location).name) or name == "Pipfile":
+        name = PurePath(location).name
+        # Read as requirements, these would fail with an error about the syntax of some line.
+        if is_lock(name) or name == "Pipfile":
             raise UsageError(
                 f"dpip cannot take requirements from {location}",
                 hint="export them with the tool that wrote the file",
@@ -109,10 +124,14 @@ class ProjectReader:
             keep_going=self._keep_going,
         )
         for given in self.inputs.requirements[before:]:
-            if folder := folder_of(given.requirement.url):
-                project = ProjectFolder(folder, self.files)
-                if project.root.folder == ProjectFolder(self._directory, self.files).root.folder:
-                    self._use(project).extras.update(given.requirement.extras)
+            folder = folder_of(given.requirement.url)
+            if folder is None:
+                continue
+            # With `-e .` the file stands for the project that the user works on. A folder such as
+            # `../library` is only a dependency, and must not choose the indexes of this resolve.
+            project = ProjectFolder(folder, self.files)
+            if project.root.folder == ProjectFolder(self._directory, self.files).root.folder:
+                self._use(project).extras.update(given.requirement.extras)
 
     def add_project(
         self, path: str, extras: Collection[str] | None = (), *, may_build: bool = True
@@ -121,11 +140,14 @@ class ProjectReader:
 
         If pyproject.toml does not list them, then with `may_build` the resolver finds them out.
         """
-        self.files.text(path)
+        self._check_readable(path)
         project = ProjectFolder(Path(path).parent, self.files)
         used = self._use(project)
         if may_build and not _is_static(project):
-            extras = _listed_extras(project, path) if extras is None else extras
+            # Only its build backend knows the dependencies. So the folder becomes a requirement,
+            # without a name as yet, and is itself left out of the output.
+            if extras is None:
+                extras = _listed_extras(project, path)
             wanted = Requirement(
                 "", "", tuple(sorted(map(normalize, extras))), url=file_url(project.folder)
             )
@@ -134,11 +156,12 @@ class ProjectReader:
             used.extras.update(wanted.extras)
             return
         name, parts = dependencies_of(project)
-        known = [extra for extra in parts if extra]
+        known = [extra for extra in parts if extra]  # "" has the plain dependencies.
         extras = known if extras is None else [*map(normalize, extras)]
         if unknown := set(extras).difference(known):
             hint = f"its extras: {', '.join(known) or 'none'}"
             raise BadProject(f"{path} has no extra {min(unknown)!r}", hint=hint)
+        # An extra may include others, as `all = ["app[web]"]` does. Their sources apply too.
         found, included = pyproject.with_extras(parts, extras, name)
         used.extras |= included
         used.requirements += found
@@ -146,7 +169,7 @@ class ProjectReader:
 
     def add_group(self, path: str, name: str) -> None:
         """Add a dependency group of a pyproject.toml."""
-        self.files.text(path)
+        self._check_readable(path)
         project = ProjectFolder(Path(path).parent, self.files)
         found, included = pyproject.group(project.document, name)
         used = self._use(project)
@@ -160,22 +183,32 @@ class ProjectReader:
         used.requirements += pyproject.listed(document, "dependencies")
         self._limit_python(path, document.get(str, "requires-python"))
 
+    def _check_readable(self, path: str) -> None:
+        """Raise UsageError for a missing file, which `ProjectFolder` takes for an empty one."""
+        self.files.text(path)
+
     def _limit_python(self, path: str, requires_python: str) -> None:
         if requires_python:
             self.inputs.requires_python[path] = requires_python
 
-    def _use(self, project: ProjectFolder) -> _Used:
+    def _use(self, project: ProjectFolder) -> _UsedParts:
         """Return what is used of a project. Its settings apply from now on."""
         script = project.document.name if project.is_script else ""
         if (project.root.folder, script) not in self._configured:
             self._configured.add((project.root.folder, script))
-            inputs = self.inputs
-            lists = inputs.constraints, inputs.overrides, inputs.build_constraints
-            lengths = list(map(len, lists))
-            apply_settings(project, inputs, self._environ)
-            for listed, start in zip(lists, lengths, strict=True):
-                listed[start:] = (self._located(each, project.root, ()) for each in listed[start:])
-        return self._projects.setdefault((project.folder, script), _Used(project))
+            self._apply_settings(project)
+        return self._projects.setdefault((project.folder, script), _UsedParts(project))
+
+    def _apply_settings(self, project: ProjectFolder) -> None:
+        """Add the settings of a project's workspace to `inputs`."""
+        inputs = self.inputs
+        lists = inputs.constraints, inputs.overrides, inputs.build_constraints
+        lengths_before = list(map(len, lists))
+        apply_settings(project, inputs, self._environ)
+        # The constraints and overrides that this has added may have relative paths. These start at
+        # the root, whose file has them, and not at the member that was named.
+        for listed, start in zip(lists, lengths_before, strict=True):
+            listed[start:] = (self._located(each, project.root, ()) for each in listed[start:])
 
     def finish(self) -> Inputs:
         """Return all that was read, with the sources for the extras and groups that are used."""
@@ -183,7 +216,7 @@ class ProjectReader:
         for used in self._projects.values():
             project = used.project
             found = sources_of_project(project, self._environ, used.groups)
-            sources = self._followed(for_extras(found, used.extras))
+            sources = self._unless_ignored(for_extras(found, used.extras))
             names = {each.requirement.name for each in used.requirements}
             if project.name in names and not sources_of(project.name, sources):
                 # A group that names the project itself does not mean a package of an index.
@@ -200,11 +233,15 @@ class ProjectReader:
     def add_dependencies(self, folder: Path, extras: Collection[str]) -> None:
         """Add the dependencies of a project that is required, with their sources. No build runs."""
         project, inputs = ProjectFolder(folder, self.files), self.inputs
+        # No index may be asked for a local project. Its name is excluded before the next step,
+        # which fails if the dependencies need a build; and again after it, because setup.cfg or
+        # setup.py may be the only file that has the name.
         inputs.excluded.append(project.name)
         name, parts = dependencies_of(project)
         inputs.excluded.append(name)
         found, included = pyproject.with_extras(parts, extras, name)
-        own = self._followed(for_extras(sources_of_project(project, self._environ), included))
+        own = self._unless_ignored(for_extras(sources_of_project(project, self._environ), included))
+        # The sources of a required folder apply to its own requirements only.
         sources = [source for each in found for source in sources_of(each.requirement.name, own)]
         inputs.sources += (each for each in sources if each not in inputs.sources)
         inputs.requirements += (self._located(each, project, sources) for each in found)
@@ -216,19 +253,23 @@ class ProjectReader:
         wanted = given.requirement
         if not wanted.url:
             return given
+        # A source comes before the URL in a requirement. But one with a marker leaves environments
+        # in which the URL is still needed.
         if any(not each.marker for each in sources_of(wanted.name, sources)):
             return replace(given, requirement=replace(wanted, url=""))
+        # The URL may be a relative path, or have variables such as `${PROJECT_ROOT}`.
         real = located(
             PackageSource(wanted.name, "", url=wanted.url), project.folder, self._environ
         )
         return replace(given, requirement=replace(wanted, url=real.url), written=real.written)
 
-    def _followed(self, sources: Iterable[PackageSource]) -> list[PackageSource]:
+    def _unless_ignored(self, sources: Iterable[PackageSource]) -> list[PackageSource]:
+        """Return the sources that --no-sources and uv's `no-sources-package` leave."""
         ignored = self.inputs.no_sources
         return [] if ALL in ignored else [each for each in sources if each.name not in ignored]
 
 
-class _Used:
+class _UsedParts:
     """The parts of a project that were asked for."""
 
     def __init__(self, project: ProjectFolder) -> None:
@@ -242,14 +283,17 @@ def _is_static(project: ProjectFolder) -> bool:
     """Return whether pyproject.toml has all dependencies. It may have only groups or settings."""
     find = project.document.find
     is_package = find("project") or find("build-system") or find("tool", "poetry")
-    has_setup = any((project.folder / name).exists() for name in PROJECT_FILES[1:])
-    return pyproject.is_static(project.document) or not (is_package or has_setup)
+    has_setup = any((project.folder / name).exists() for name in SETUPTOOLS_FILES)
+    # The root of a workspace, or a file with only `[dependency-groups]`, has nothing to build.
+    has_nothing_to_build = not (is_package or has_setup)
+    return pyproject.is_static(project.document) or has_nothing_to_build
 
 
 def _listed_extras(project: ProjectFolder, path: str) -> list[str]:
     """Return the extras of a project whose dependencies need a build. Raises DynamicProject."""
     document = project.document
     is_dynamic = "optional-dependencies" in document.get(list, "project", "dynamic")
+    # --all-extras needs the names now, and the build runs only during the resolve.
     if is_dynamic or document.find("project") is None:
         raise DynamicProject(f"{path} does not list its extras", hint="name them with --extra")
     return list(document.get(dict, "project", "optional-dependencies"))
@@ -279,7 +323,8 @@ def to_request(inputs: Inputs, target: Target) -> ResolveRequest:
     def kept(given: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
         return tuple(each for each in given if each.requirement.name not in inputs.excluded)
 
-    # An override that never applies removes a dependency.
+    # An excluded name must also go where other packages require it. An override replaces all
+    # requirements on its project, so one whose marker is never true removes them.
     removed = (
         UserRequirement(Requirement(name, marker="python_version < '0'"), "--exclude")
         for name in dict.fromkeys(inputs.excluded)
