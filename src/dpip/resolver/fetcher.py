@@ -4,6 +4,17 @@ The solver's thread reads facts that are in memory or in the cache. For missing 
 `FactRequest`; `fetch` starts all its requests at once and waits for a fact that the solver needs.
 Prefetching continues in the background: the order in which facts arrive affects how long a run
 takes, but not its result.
+
+Three rules keep it so:
+
+* A fact never changes. If the cache and a worker both bring one, the first stays.
+* A failed request is remembered, and raised only if the solver needs that fact. A prediction may
+  ask for a project that the solution does without, and its failure must not end the run.
+* Of several failures, the one that the solver has asked for first is raised.
+
+A worker that has brought a fact also starts the requests that will probably follow from it
+(`FollowUp`): from a page to the metadata of its best version, and from there to the pages of its
+requirements. So the requests run ahead through the graph while the solver is busy.
 """
 
 from __future__ import annotations
@@ -11,15 +22,13 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 from functools import partial
-from queue import SimpleQueue
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from dpip.base.errors import DpipError
+from dpip.base.threads import WorkerPool
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.names import normalize, version, wheel_name
-from dpip.resolver.search.facts import (
-    Dependencies,
-)
+from dpip.resolver.search.facts import Dependencies, split_page_key
 from dpip.resolver.search.requirement_chain import PROJECT_KEY
 
 if TYPE_CHECKING:
@@ -38,31 +47,48 @@ if TYPE_CHECKING:
     )
 
 
-Result = TypeVar("Result")
+MAX_CONCURRENT = 50
+"""Limit of concurrent requests."""
 BATCH_DELAY = 0.002
 """Seconds to wait for further facts before the solver runs again, which takes about as long."""
+
+
+class DependencyReaders(Protocol):
+    """Reads what packages require. A reader is asked for only when it is needed.
+
+    The `Resolver` has those of a run. Each build has its own, see `BuildRequirements`.
+    """
+
+    @property
+    def metadata(self) -> MetadataReader:
+        """Reads the files that an index lists."""
+        ...
+
+    @property
+    def direct_urls(self) -> DirectUrlReader:
+        """Reads direct references."""
+        ...
 
 
 class FactFetcher:
     """The `Facts` of one run, read by one thread and written by many.
 
-    `metadata` and `direct_urls` return readers that are created on first use.
+    `progress` is called with the numbers of facts requested and received.
     """
 
     def __init__(
         self,
         pages: ProjectPages | SharedPages,
-        metadata: Callable[[], MetadataReader],
-        direct_urls: Callable[[], DirectUrlReader],
+        readers: DependencyReaders,
         *,
         progress: Callable[[int, int], Any] = lambda _requested, _received: None,
     ) -> None:
         self._pages = pages
-        self._metadata = metadata
-        self._direct_urls = direct_urls
-        self._workers = WorkerPool()
+        self._readers = readers
+        self._workers = WorkerPool(MAX_CONCURRENT)
         self._progress = progress
         self._facts: dict[Hashable, Any] = {}
+        """By ("page", name), ("file", URL) or ("direct", URL), as in the next three."""
         self._failed: dict[Hashable, DpipError] = {}
         self._pending: set[Hashable] = set()
         self._checked_cache: set[Hashable] = set()
@@ -82,12 +108,13 @@ class FactFetcher:
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
         """Return the dependencies of a listed file, if they were fetched or are cached."""
         found: Dependencies | UnavailableFact | None = self._lookup(
-            ("file", file.url), lambda: self._metadata().cached(file)
+            ("file", file.url), lambda: self._readers.metadata.cached(file)
         )
         return found
 
     def direct(self, url: str) -> DirectReference | UnavailableFact | None:
         """Return the package that a direct reference points to, if it was read."""
+        # No cache is asked: what is in a folder or at a URL can change at any time.
         found: DirectReference | UnavailableFact | None = self._lookup(
             ("direct", url), lambda: None
         )
@@ -115,6 +142,7 @@ class FactFetcher:
         needed = [self._fetch_direct(url) for url in request.direct]
         needed += [self._fetch_page(name, request.follow_up) for name in request.projects]
         needed += [self._fetch_file(file, request.follow_up) for file in request.metadata]
+        # These are guesses, so they are neither waited for nor followed further.
         for file in request.ahead:
             self._fetch_file(file)
         self._wait_for_any(needed, timeout)
@@ -125,7 +153,7 @@ class FactFetcher:
             if file is not None:
                 self._fetch_file(file, follow_up)
 
-        project = name.partition(" ")[0]  # See `page_key`.
+        project, _index = split_page_key(name)
         return self._start(("page", name), lambda: self._pages.project(name), project, then)
 
     def _fetch_file(self, file: CandidateFile, follow_up: FollowUp | None = None) -> Hashable:
@@ -133,19 +161,21 @@ class FactFetcher:
             for name in follow_up.next_projects(record) if follow_up else ():
                 self._fetch_page(name, follow_up)
 
-        read = partial(self._metadata().read, file)
+        read = partial(self._readers.metadata.read, file)
         return self._start(("file", file.url), read, _project_of(file.filename), then)
 
     def _fetch_direct(self, url: str) -> Hashable:
-        return self._start(("direct", url), partial(self._direct_urls().read, url))
+        return self._start(("direct", url), partial(self._readers.direct_urls.read, url))
 
     def _lookup(self, key: Hashable, load: Callable[[], Any]) -> Any:
+        """Return a fact from memory, else from the cache through `load`, else None."""
         found = self._facts.get(key)
         if found is None and key not in self._checked_cache:
             # The cache is read once: facts that arrive later are added to `_facts`.
             self._checked_cache.add(key)
             found = load()
             if found is not None:
+                # A worker may have brought it meanwhile; then that one counts.
                 with self._changed:
                     found = self._facts.setdefault(key, found)
         return found
@@ -157,7 +187,11 @@ class FactFetcher:
         project: str = "",
         then: Callable[[Any], None] = lambda _found: None,
     ) -> Hashable:
-        """Run `read` in a worker thread, which then calls `then` with the result."""
+        """Run `read` in a worker thread, which then calls `then` with the result.
+
+        Returns `key`. Nothing is started for a fact that is known or on its way: the solver names
+        it again in each round until it is there.
+        """
         with self._changed:
             if key in self._facts or key in self._pending:
                 return key
@@ -175,12 +209,16 @@ class FactFetcher:
         try:
             found = read()
         except DpipError as error:
+            # With this name, the message can say what has required the project
+            # (`requirement_chain.py`).
             if project:
                 error.context[PROJECT_KEY] = project
             self._finish(key, None, error)
         except OSError as error:
+            # Errors of the network are DpipErrors already. This one is from the disk.
             self._finish(key, None, CannotWrite.because(error))
         except BaseException as error:  # noqa: BLE001 - re-raised in the waiting thread
+            # Otherwise the fact would stay pending, and the solver would wait for ever.
             self._finish(key, None, _WorkerCrashed(error))
         else:
             self._finish(key, found, None)
@@ -200,10 +238,13 @@ class FactFetcher:
     def _wait_for_any(self, needed: Sequence[Hashable], timeout: float | None) -> None:
         """Wait for one of `needed`, and a moment longer for others that arrive together with it."""
         with self._changed:
-            pending = self._count_pending(needed)
-            while pending and pending == self._count_pending(needed):
+            pending_before = self._count_pending(needed)
+            # Every fact that arrives wakes this thread, also one that was only prefetched.
+            while pending_before and self._count_pending(needed) == pending_before:
                 if not self._changed.wait(timeout):
-                    return
+                    return  # Only the search for hints has a time-out, and goes without the fact.
+            # Responses to one round come close together. Without this, the solver would run again
+            # for each of them.
             self._changed.wait_for(lambda: not self._count_pending(needed), timeout=BATCH_DELAY)
             for key in needed:
                 if key in self._failed:
@@ -215,37 +256,9 @@ class FactFetcher:
 
 
 def _project_of(filename: str) -> str:
+    """Return the project name in the name of a wheel or a source archive."""
     wheel = wheel_name(filename)
     return wheel.name if wheel else normalize(filename.rpartition("-")[0])
-
-
-def in_parallel(calls: Iterable[Callable[[], Result]], limit: int) -> list[Result]:
-    """Run calls in up to `limit` threads; return their results in order, or raise the first error.
-
-    The first error is that of the earliest call in `calls`. All calls have ended by then.
-    """
-    workers = WorkerPool(limit)
-    results: dict[int, Result] = {}
-    errors: dict[int, BaseException] = {}
-    ended = threading.Semaphore(0)
-
-    def make(number: int, call: Callable[[], Result]) -> None:
-        try:
-            results[number] = call()
-        except BaseException as error:  # noqa: BLE001 - re-raised below
-            errors[number] = error
-        ended.release()
-
-    count = 0
-    for number, call in enumerate(calls):
-        workers.submit(partial(make, number, call))
-        count += 1
-    for _ in range(count):
-        ended.acquire()
-    workers.close()
-    if errors:
-        raise errors[min(errors)]
-    return [results[number] for number in range(count)]
 
 
 class _WorkerCrashed(DpipError):
@@ -254,53 +267,3 @@ class _WorkerCrashed(DpipError):
     def __init__(self, error: BaseException) -> None:
         super().__init__(f"{type(error).__name__}: {error}")
         self.__cause__ = error
-
-
-MAX_CONCURRENT = 50
-"""Limit of concurrent requests."""
-
-
-class WorkerPool:
-    """Runs jobs in order, in up to `limit` threads that start on demand.
-
-    The threads are daemons, so a run that ends does not wait for prefetches.
-    """
-
-    def __init__(self, limit: int = MAX_CONCURRENT) -> None:
-        self._limit = limit
-        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-        self._lock = threading.Lock()
-        self._threads = 0
-        self._idle = 0
-        self._closed = False
-
-    def submit(self, job: Callable[[], None]) -> None:
-        """Queue `job`, which must not raise."""
-        with self._lock:
-            if self._closed:
-                return
-            self._jobs.put(job)
-            if self._idle > 0:
-                self._idle -= 1
-                return
-            if self._threads >= self._limit:
-                return
-            self._threads += 1
-        threading.Thread(target=self._work, daemon=True).start()
-
-    def close(self) -> None:
-        """End idle threads and drop jobs that have not started."""
-        with self._lock:
-            self._closed = True
-            threads = self._threads
-        for _ in range(threads):
-            self._jobs.put(None)
-
-    def _work(self) -> None:
-        while True:
-            job = self._jobs.get()
-            if job is None or self._closed:
-                return
-            job()
-            with self._lock:
-                self._idle += 1

@@ -26,7 +26,7 @@ from dpip.client.project_indexes import uv_documents
 from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.client.tool_settings import names_proxy
 from dpip.home import check_format
-from dpip.resolver.project.files import ProjectFiles
+from dpip.resolver.project_files import ProjectFiles
 
 if TYPE_CHECKING:
     import argparse

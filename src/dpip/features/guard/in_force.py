@@ -8,8 +8,8 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING
 
+from dpip.base.quantities import parse_duration
 from dpip.home import Home
-from dpip.settings import parse_duration
 
 if TYPE_CHECKING:
     from dpip.settings import Settings

@@ -17,12 +17,11 @@ from urllib.parse import quote
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request
+from dpip.base.threads import in_parallel
 from dpip.features.prefetch.stored_packages import (
     OWN,
 )
-from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.fetcher import in_parallel
-from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver import IndexConfig, ResolveCache, Resolver
 from dpip.resolver.search.facts import (
     CandidateFile,
     FactRequest,

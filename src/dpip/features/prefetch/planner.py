@@ -35,12 +35,10 @@ from dpip.features.prefetch.stored_packages import (
     IndexOrder,
     StoredPackages,
 )
-from dpip.resolver.formats.read_locks import LockedPackage
+from dpip.resolver import ResolveRequest, Solution, UserRequirement
 from dpip.resolver.formats.requirements_txt import Inputs
-from dpip.resolver.markers import algebra
-from dpip.resolver.project.reader import to_request
-from dpip.resolver.resolve import run_session
-from dpip.resolver.search.candidates import Candidates
+from dpip.resolver.inputs import FormatControl, to_request
+from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import (
     CandidateFile,
     FactRequest,
@@ -48,8 +46,8 @@ from dpip.resolver.search.facts import (
     Requirement,
     UnavailableFact,
 )
-from dpip.resolver.search.request import FormatControl, ResolveRequest, UserRequirement
-from dpip.resolver.search.result import Solution
+from dpip.resolver.stored import locked_file, solve_stored
+from dpip.resolver.without_builds import LockedPackage
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -57,8 +55,8 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.node_client import PrefetchClient
     from dpip.features.prefetch.projects import InstallTask, Needs
+    from dpip.resolver import Impossible, Pin
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.search.result import Impossible, Pin
 
 MAX_LINES = 1000
 """Number of requirements that are solved one by one if they have no solution together."""
@@ -310,7 +308,7 @@ class Planner:
             try:
                 if self._node is None:
                     stored = self._stored.only(indexes)
-                    found = run_session(request, stored, _no_fetch, with_hints=False)
+                    found = solve_stored(request, stored)
                 else:
                     found = self._solve_through(self._node, request, indexes)
                 # The last line of an explanation is its conclusion.
@@ -337,8 +335,7 @@ def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Need
     for each, extra in wanted:
         # Such as `colorama; os_name == "nt"` on Linux: `uv sync` makes a lock file first, and needs
         # the metadata of colorama for that.
-        marker = algebra.given_extra(algebra.from_text(each.marker), extra)
-        if algebra.is_possible(marker) and not request.target.matches(each.marker, extra):
+        if matches_anywhere(each.marker, extra) and not request.target.matches(each.marker, extra):
             yield f"{reason} {each.name}"
     with suppress(InvalidSpecifier):
         allowed = SpecifierSet(needs.universal or f">={request.target.python}")
@@ -354,13 +351,9 @@ def _choose(
     package: LockedPackage, page: ProjectPage, target: Target, formats: FormatControl
 ) -> CandidateFile | str:
     """Return the file that an installer chooses for a locked package, or why there is none."""
-    given = UserRequirement(
-        Requirement(package.name, f"=={package.version}"), hashes=package.hashes
-    )
-    listed = Candidates(ResolveRequest((given,), target, formats=formats), target, page, (given,))
-    for number in listed.universe.members(listed.matching(given.requirement)):
-        for file in listed.installable(number):
-            return file
+    file = locked_file(package, page, target, formats)
+    if file is not None:
+        return file
     where = f"; the lock file names {index}" if (index := index_root(package.index)) else ""
     return f"the index has no such file for Python {target.python}{where}"
 

@@ -27,24 +27,22 @@ from dpip.base.http.pip_config import (
     extra_index_urls,
     find_links,
 )
-from dpip.base.http.urls import index_root, without_credentials
+from dpip.base.http.urls import index_root, local_path, without_credentials
 from dpip.cache.upstream_index import upstream_of
 from dpip.client.ipc.owner import Owner, readable_url
 from dpip.client.ipc.process import read_record
 from dpip.client.target_environment import target_python
 from dpip.features.guard.in_force import is_guarded
 from dpip.home import Home
-from dpip.resolver.fetch.find_links import local_path
-from dpip.resolver.fetch.project_pages import ProxyKind
-from dpip.resolver.resolve import IndexConfig
+from dpip.resolver import IndexConfig, ProxyKind
 from dpip.store import routing_table
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.own_proxy import HomeNode
     from dpip.features.resolve.options import ResolveOptions
+    from dpip.resolver import BuildOptions
     from dpip.resolver.formats.requirements_txt import Inputs
-    from dpip.resolver.metadata.isolated_build import BuildOptions
     from dpip.settings import Settings
 
 
@@ -133,7 +131,7 @@ def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
     texts = [*inputs.config_settings, *options.config_settings]
     if not (inputs.build_constraints or texts or options.no_build_isolation):
         return None
-    from dpip.resolver.metadata.isolated_build import BuildOptions  # noqa: PLC0415 - rarely needed
+    from dpip.resolver import BuildOptions  # noqa: PLC0415 - rarely needed
 
     settings: dict[str, str | list[str]] = {}
     for text in texts:

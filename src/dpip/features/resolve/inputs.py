@@ -24,13 +24,20 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.transport import Transport, get
 from dpip.features.resolve.indexes import index_config, way_to_indexes, with_connection_options
-from dpip.resolver.formats import pyproject, requirement, requirements_txt
+from dpip.resolver.formats import requirements_txt
+from dpip.resolver.inputs import (
+    ALL,
+    ProjectReader,
+    is_project,
+    is_script,
+    parse_dependency,
+    sources_of,
+    split_group,
+    to_request,
+)
 from dpip.resolver.markers.environment import target
-from dpip.resolver.project.files import ProjectFiles
-from dpip.resolver.project.reader import ProjectReader, is_project, is_script, to_request
+from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import Requirement
-from dpip.resolver.search.request import ALL
-from dpip.resolver.search.sources import sources_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -38,10 +45,9 @@ if TYPE_CHECKING:
     from dpip.client.own_proxy import HomeNode
     from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.options import ResolveOptions
+    from dpip.resolver import IndexConfig, ResolveRequest, UserRequirement
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
-    from dpip.resolver.resolve import IndexConfig
-    from dpip.resolver.search.request import ResolveRequest, UserRequirement
 
 
 class CommandInputs(msgspec.Struct, frozen=True):
@@ -181,13 +187,13 @@ def _add_files(options: ResolveOptions, reader: ProjectReader) -> None:
     for path in options.constraint:
         reader.add_requirements_file(path, constraints=True)
     for text in options.group:
-        reader.add_group(*pyproject.split_group(text))
+        reader.add_group(*split_group(text))
     for path in options.requirements_from_script:
         reader.add_script(path)
 
 
 def _name_to_exclude(text: str) -> str:
-    named = requirement.parse(text)
+    named = parse_dependency(text)
     # `--exclude "flask<3"` would exclude all of flask, which is not what it seems to say.
     if named != Requirement(named.name):
         raise UsageError(f"--exclude needs the name of a package, not {text!r}")
