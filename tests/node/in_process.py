@@ -23,9 +23,9 @@ from dpip.cli.commands.node.process import settings_in
 from dpip.compose import build
 from dpip.home import Home
 from dpip.node.admin.settings import Launch
+from dpip.node.locked_home import locked_home
 from dpip.node.run import new_runner, serve_until_stopped
 from dpip.node.supervisor import Supervisor, Task
-from dpip.store.stores import locked_home
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence

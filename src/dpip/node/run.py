@@ -16,8 +16,8 @@ from dpip.base.system.processes import on_stop_request
 from dpip.client.ipc import process
 from dpip.home import Home
 from dpip.node.http.server import serve
+from dpip.node.locked_home import locked_home
 from dpip.node.monitoring.logs import logging_to
-from dpip.store.stores import locked_home
 
 if TYPE_CHECKING:
     from collections.abc import Callable
