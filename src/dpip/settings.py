@@ -67,9 +67,9 @@ def _similar(word: str, known: Iterable[str]) -> str | None:
     return next(iter(difflib.get_close_matches(word, known, n=1)), None)
 
 
-def _parse_choice(text: str, words: Collection[str], description: str) -> str:
-    if (word := text.strip().lower()) not in words:
-        similar = _similar(word, words)
+def _parse_choice(text: str, choices: Collection[str], description: str) -> str:
+    if (word := text.strip().lower()) not in choices:
+        similar = _similar(word, choices)
         raise UsageError(
             f"{text!r} is not {description}", hint=similar and f"did you mean {similar}?"
         )

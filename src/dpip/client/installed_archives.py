@@ -76,8 +76,8 @@ def installed() -> dict[Release, str | None]:
 
     Raises PipMissing, also for pip before 22.2.
     """
-    python, _, _, *words = pip_command("inspect", ["inspect"], os.environ)
-    report = json.loads(run_pip(Path(python), *words))
+    python, _, _, *arguments = pip_command("inspect", ["inspect"], os.environ)
+    report = json.loads(run_pip(Path(python), *arguments))
     found: dict[Release, str | None] = {}
     for row in report["installed"]:
         about = row["metadata"]

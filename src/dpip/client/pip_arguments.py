@@ -54,12 +54,12 @@ def read_arguments(command: Sequence[str], environ: Mapping[str, str]) -> PipArg
     """Return the options of `PYTHON -m pip install …`; None for any other command."""
     if tuple(command[1:3]) != ("-m", "pip") or "--" in command:
         return None
-    python, words, parser = Path(command[0]), command[3:], _Parser()
-    if len(words) > 1 and words[0] == "--python" and Path(words[1]).is_file():
-        python, words = Path(words[1]).absolute(), words[2:]
+    python, arguments, parser = Path(command[0]), command[3:], _Parser()
+    if len(arguments) > 1 and arguments[0] == "--python" and Path(arguments[1]).is_file():
+        python, arguments = Path(arguments[1]).absolute(), arguments[2:]
     try:
         configured = [*_from_files(python, environ), *_from_variables(environ)]
-        options = parser.parse_intermixed_args([*configured, *words])
+        options = parser.parse_intermixed_args([*configured, *arguments])
     except (UsageError, OSError, ValueError, configparser.Error):
         return None
     return PipArguments(python, options)

@@ -90,7 +90,12 @@ def unsafe_options(
     if Path(command[0]).stem == "uv" and "run" not in command and not pips:
         # uv reads nothing of this.
         return []
-    found = [option for words in pips if not _is_local(words) for option in _in_arguments(words)]
+    found = [
+        option
+        for arguments in pips
+        if not _is_local(arguments)
+        for option in _in_arguments(arguments)
+    ]
     found += _in_settings(pips, folder, environ)
     # These files include those that others name with -r. Options are on lines that begin with a
     # dash, up to any comment.
@@ -110,7 +115,9 @@ def first_unknown(
     if argument := next((option for option in options if option.is_argument), None):
         return argument
     # Other programs have variables such as PIP_VERSION, so only pip can tell which are its own.
-    pythons = (python for words in _pip_commands(command) for python in _pythons(words, environ))
+    pythons = (
+        python for arguments in _pip_commands(command) for python in _pythons(arguments, environ)
+    )
     python = next(filter(Path.is_file, pythons), None) or environment_python(environ)
     names = option_names(python, environ)
     return next((option for option in options if option.name in names), None)
@@ -123,10 +130,10 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
         return
     # A word with spaces may be a script, as in `sh -c 'cd app && pip install six'`.
     scripts = [word for word in command if len(word.split()) > 1]
-    for words in (command, *(each for script in scripts for each in _shell_commands(script))):
-        if pip := _pip_among(words):
+    for arguments in (command, *(each for script in scripts for each in _shell_commands(script))):
+        if pip := _pip_among(arguments):
             yield pip
-        for before, word in pairwise(("", *words)):
+        for before, word in pairwise(("", *arguments)):
             name, _, value = word.partition("=")
             if before in _FOR_PIP:
                 # pip-compile --pip-args '--retries 1'
@@ -136,12 +143,14 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
                 yield ["pip", *value.split()]
 
 
-def _pip_among(words: Sequence[str]) -> Sequence[str]:
+def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
     """Return the command of pip at the end of another, as in `timeout 60 pip install six`."""
-    starts = (at for at in range(len(words)) if package_tool(words[at:]) == "pip")
+    starts = (at for at in range(len(arguments)) if package_tool(arguments[at:]) == "pip")
     # In `uv run --with pip pip install six`, the first `pip` is a package.
-    start = next((at for at in starts if words[at - 1] not in {"--with", "--from"}), len(words))
-    before, pip = words[:start], words[start:]
+    start = next(
+        (at for at in starts if arguments[at - 1] not in {"--with", "--from"}), len(arguments)
+    )
+    before, pip = arguments[:start], arguments[start:]
     if any(Path(word).stem == "uv" for word in before) and "run" not in before:
         return ()  # `uv pip install` is a command of uv, with options of its own
     if _COMMANDS.isdisjoint(pip):
@@ -160,25 +169,27 @@ def _shell_commands(text: str) -> list[list[str]]:
     lexer = shlex.shlex(text.replace("\\\n", ""), posix=True, punctuation_chars=";&|()\n")
     lexer.whitespace, lexer.whitespace_split, lexer.commenters = " \t\r", True, ""
     try:
-        words = list(lexer)
+        arguments = list(lexer)
     except ValueError:
         # A quote is not closed. The word may be no script at all, but a text such as "it's done".
-        words = text.split()
+        arguments = text.split()
     # The lexer joins adjacent punctuation, so `(a); b` has the word `);`.
-    groups = groupby(words, lambda word: bool(re.fullmatch(r"[;&|\n]+", word.strip("()"))))
+    groups = groupby(arguments, lambda word: bool(re.fullmatch(r"[;&|\n]+", word.strip("()"))))
     return [list(group) for is_separator, group in groups if not is_separator]
 
 
-def _is_local(words: Sequence[str]) -> bool:
+def _is_local(arguments: Sequence[str]) -> bool:
     """Return whether a command of pip certainly asks no index."""
     # Either word may be a value, as in `pip --log show install six`.
-    return _COMMANDS.isdisjoint(words) and not _LOCAL_COMMANDS.isdisjoint(words)
+    return _COMMANDS.isdisjoint(arguments) and not _LOCAL_COMMANDS.isdisjoint(arguments)
 
 
-def _in_arguments(words: Sequence[str]) -> Iterator[PipOption]:
+def _in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
     # The options before the word that names pip are Python's.
-    start = next((at for at in range(len(words)) if package_tool(words[: at + 1]) == "pip"), 0)
-    for before, word in pairwise(words[start:]):
+    start = next(
+        (at for at in range(len(arguments)) if package_tool(arguments[: at + 1]) == "pip"), 0
+    )
+    for before, word in pairwise(arguments[start:]):
         if not word.startswith("-") or _SAFE_LETTERS.fullmatch(word):
             continue
         # In `-C --build-option=x`, the second word is for the build backend. But `before` may be a
@@ -198,12 +209,12 @@ def _in_settings(
     pips: Sequence[Sequence[str]], folder: Path, environ: Mapping[str, str]
 ) -> list[PipOption]:
     """Return the options in pip's configuration files and variables."""
-    pythons = [python for words in pips for python in _pythons(words, environ)]
+    pythons = [python for arguments in pips for python in _pythons(arguments, environ)]
     # Any other command may start the pip of the project.
     environments = [*map(environment_of, pythons)] or [folder / ".venv"]
     own_files = [environment / PIP_FILE for environment in environments]
     # With this option pip ignores its variables, including the PIP_PROXY that dpip sets.
-    is_isolated = any("--isolated" in words for words in pips)
+    is_isolated = any("--isolated" in arguments for arguments in pips)
 
     def is_proxy_replaced(path: Path) -> bool:
         """Return whether dpip overrides the `proxy` in a file, which is then no bypass."""
@@ -252,11 +263,11 @@ def _is_on(name: str, value: str) -> bool:
     return name != "no-proxy-env" or value.lower() not in _FALSE
 
 
-def _pythons(words: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
+def _pythons(arguments: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
     """Yield the Python that a command of pip starts with, and the one that it is told to use."""
-    if program := find_program(words[0]):
+    if program := find_program(arguments[0]):
         yield environment_program(environment_of(Path(program).absolute()))
-    for named in filter(None, (*option_values(words, "--python"), environ.get("PIP_PYTHON"))):
+    for named in filter(None, (*option_values(arguments, "--python"), environ.get("PIP_PYTHON"))):
         path = Path(named).absolute()
         # `--python` takes the folder of an environment as well as a program.
         yield environment_program(path) if path.is_dir() else path

@@ -50,19 +50,19 @@ class NoEnvironment(DpipError):
 
 
 def pip_command(
-    name: str, words: Sequence[str], environ: Mapping[str, str], *, only_help: bool = False
+    name: str, arguments: Sequence[str], environ: Mapping[str, str], *, only_help: bool = False
 ) -> list[str]:
-    """Return the command line for pip's command `name`; `words` are all of pip's arguments.
+    """Return the command line for pip's command `name`; `arguments` are all of pip's arguments.
 
     Raises NoEnvironment and PipMissing. With `only_help`, dpip's own pip replaces an unusable one.
     """
     if only_help:
         with suppress(NoEnvironment):
-            return pip_command(name, words, environ)
-        return [str(environment_python({})), "-m", "pip", *words]
-    options = {word.partition("=")[0] for word in words}
+            return pip_command(name, arguments, environ)
+        return [str(environment_python({})), "-m", "pip", *arguments]
+    options = {word.partition("=")[0] for word in arguments}
     if "--python" in options or environ.get("PIP_PYTHON"):
-        return [str(environment_python(environ)), "-m", "pip", *words]
+        return [str(environment_python(environ)), "-m", "pip", *arguments]
     python = target_python(environ)
     if python is None:
         if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
@@ -74,9 +74,9 @@ def pip_command(
             hint="activate it if you trust it, or create another one",
         )
     if has_pip(python):
-        return [str(python), "-m", "pip", *words]
+        return [str(python), "-m", "pip", *arguments]
     _require_supported(python)
-    return [str(environment_python({})), "-m", "pip", "--python", str(python), *words]
+    return [str(environment_python({})), "-m", "pip", "--python", str(python), *arguments]
 
 
 def pip_process(
@@ -87,15 +87,15 @@ def pip_process(
     With `--python`, pip only starts a second pip, and does not pass SIGTERM on: a command that was
     stopped would go on installing. So the second is started at once, in the same way as pip does.
     """
-    python, _, _, *words = command
-    has_target = len(words) > 1 and words[0] == "--python" and Path(words[1]).is_file()
+    python, _, _, *arguments = command
+    has_target = len(arguments) > 1 and arguments[0] == "--python" and Path(arguments[1]).is_file()
     # Of several `--python`, which may be abbreviated, pip takes the last.
-    options = {word.partition("=")[0] for word in words[2:]}
+    options = {word.partition("=")[0] for word in arguments[2:]}
     has_target = has_target and options.isdisjoint("--python"[:end] for end in range(4, 9))
     if has_target and python == sys.executable and (own := find_spec("pip")) and own.origin:
         runner = Path(own.origin).with_name("__pip-runner__.py")
         if runner.is_file():
-            second = [str(Path(words[1]).absolute()), str(runner), *words]
+            second = [str(Path(arguments[1]).absolute()), str(runner), *arguments]
             return second, {**environ, "_PIP_RUNNING_IN_SUBPROCESS": "1"}
     return with_safe_path(*command), environ
 

@@ -144,18 +144,18 @@ def _words_of_uv(command: Sequence[str]) -> list[str]:
 
 
 def _settings_of_uv(
-    words: Sequence[str], folder: Path, environ: Mapping[str, str]
+    arguments: Sequence[str], folder: Path, environ: Mapping[str, str]
 ) -> dict[Path, dict[str, Any]]:
     """Return the configuration files that uv may read with these arguments."""
 
     def named(option: str, *variables: str) -> str:
-        values = (*option_values(words, option), *map(environ.get, variables))
+        values = (*option_values(arguments, option), *map(environ.get, variables))
         return next(filter(None, values), "")
 
     working = folder / named("--directory", "UV_WORKING_DIR", "UV_WORKING_DIRECTORY")
     if name := named("--config-file", "UV_CONFIG_FILE"):
         return {path: read_toml(path) for path in (folder / name, working / name)}
-    if "--no-config" in words or environ.get("UV_NO_CONFIG", "").lower() in {"1", "true"}:
+    if "--no-config" in arguments or environ.get("UV_NO_CONFIG", "").lower() in {"1", "true"}:
         return {}
     project = Path(os.path.normpath(working / named("--project", "UV_PROJECT")))
     for parent in project.parents:
@@ -175,14 +175,14 @@ def without_cert_option(command: Sequence[str]) -> tuple[list[str], dict[str, st
 
     The option would keep pip from trusting the proxy.
     """
-    words, variables, rest = [], {}, iter(command)
+    arguments, variables, rest = [], {}, iter(command)
     for word in rest:
         name, equals, value = word.partition("=")
         if name == "--cert" and (value := value if equals else next(rest, "")):
             variables["PIP_CERT"] = value
         else:
-            words.append(word)
-    return words, variables
+            arguments.append(word)
+    return arguments, variables
 
 
 def _hosts(texts: Iterable[str]) -> Iterator[str]:

@@ -51,7 +51,7 @@ class NodeApplication:
             remote_blocks=extensions.remote_blocks,
             before_packages=extensions.before_packages,
         )
-        self._packages = PackageHandlers(core, extensions.rules, policy.is_owner)
+        self._packages = PackageHandlers(core, extensions.rules)
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)
         self.relay = Relay(
             core.settings,

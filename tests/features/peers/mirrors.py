@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from tests.cache.fakes import FakeIndex
+from tests.features.peers.own_index import PrivateNames
 from tests.ipfs.in_memory import MemoryRecords
 from tests.timeouts import patient
 
@@ -79,9 +80,7 @@ class Mirrors(Ring):
         cache = Cache(home / "rid_cache")
         ledger = PeerDatabase(home / "ledger.sqlite3")
         catalog = Catalog(home / "cache.db")
-        trust = Trust.from_settings(
-            [] if number == SOURCE else self.trusted, is_private=lambda _: False
-        )
+        trust = Trust.from_settings([] if number == SOURCE else self.trusted, PrivateNames())
         pages = self._pages(number, catalog)
         adopter = NewsImporter(
             catalog=catalog, database=ledger, cache=cache, pages=pages, trust=trust

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.features.peers.own_index import PrivateNames
 from tests.ipfs.in_memory import MemoryRecords
 
 from dpip.features.peers.news.handlers import NewsHandlers
@@ -47,7 +48,7 @@ class Pair(Ring):
         mine = number == HOST
         trust = Trust.from_settings(
             [] if mine else [self.host],
-            is_private=lambda name: mine and name == "secret",
+            PrivateNames("secret") if mine else PrivateNames(),
         )
         heads = IndexHeads(MemoryRecords(), lambda: (), lambda: 0)
         listener = NewsHandlers(trust, heads, on_news=lambda *_: None, on_hint=lambda *_: None)

@@ -6,6 +6,7 @@ import urllib.error
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.features.peers.own_index import PrivateNames
 from tests.features.peers.processes import fetch, filenames, page
 from tests.ipfs.in_memory import MemoryRecords
 from tests.node.nodes import dpip, node_process
@@ -55,7 +56,7 @@ class Mirrors(Ring):
         super().__init__(count, directory, rid_types=[IpnsName])
 
     def _make(self, number: int) -> NodeInterface:
-        trust = Trust(is_followed=self.heads[number].is_followed)
+        trust = Trust(index=PrivateNames(), is_followed=self.heads[number].is_followed)
         listener = NewsHandlers(
             trust, self.heads[number], on_news=lambda *_: None, on_hint=lambda *_: None
         )
@@ -157,7 +158,7 @@ def test_disconnected_node_catches_up(tmp_path: Path) -> None:
 def test_unknown_heads_are_only_accepted_from_trusted_nodes() -> None:
     friend, stranger = KoiNetNode("f", "a" * 64), KoiNetNode("s", "b" * 64)
     trust = Trust.from_settings(
-        [str(friend)], is_private=lambda _: False, is_followed=lambda name: name == NAME
+        [str(friend)], PrivateNames(), is_followed=lambda name: name == NAME
     )
     other = IpnsName(OTHER.name.encode("k"))
     assert trust.judge(RID, stranger).name == "CLAIM"

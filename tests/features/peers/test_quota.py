@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
+from tests.features.peers.own_index import PrivateNames
 
 from dpip.features.peers.news import quota
 from dpip.features.peers.news.quota import MAX_OBJECT, ROW_OVERHEAD, UnlistedNodeQuota
@@ -27,7 +28,7 @@ class Home:
         monkeypatch.setattr(quota, "MAX_TOTAL", room * 1000)
         self.cache = Cache(store=Store(":memory:"))
         self.now = 0.0
-        trust = Trust.from_settings([str(FRIEND)], is_private=lambda _: False)
+        trust = Trust.from_settings([str(FRIEND)], PrivateNames())
         self.policy = TrustPolicy(trust, UnlistedNodeQuota(self.cache.store, lambda: self.now))
 
     def hears(

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from tests.features.peers.own_index import PrivateNames
 from tests.timeouts import patient
 
 from dpip.compose import build
@@ -21,7 +22,7 @@ from koinode.processor.policy import Facts
 FRIEND, STRANGER = KoiNetNode("friend", "a" * 64), KoiNetNode("stranger", "b" * 64)
 UUID = KoiNetNode("friend", "a0b1")
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
-TRUST = Trust.from_settings([str(FRIEND), UUID.id], is_private=lambda name: name == "secret")
+TRUST = Trust.from_settings([str(FRIEND), UUID.id], PrivateNames("secret"))
 DEMO, SECRET = PypiProject("demo"), PypiProject("secret")
 
 

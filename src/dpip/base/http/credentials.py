@@ -201,10 +201,12 @@ def _of_library(service: str, user: str | None) -> Login | None:
 
 def _of_command(service: str, user: str | None) -> Login | None:
     # Before version 25.2, keyring fails if no user name is given.
-    words = ["get", service, user] if user else ["--mode=creds", "--output=json", "get", service]
+    arguments = (
+        ["get", service, user] if user else ["--mode=creds", "--output=json", "get", service]
+    )
     try:
         output = subprocess.run(
-            as_in_shell(["keyring", *words]), stdin=subprocess.DEVNULL, capture_output=True,
+            as_in_shell(["keyring", *arguments]), stdin=subprocess.DEVNULL, capture_output=True,
             text=True, timeout=60, check=True,
         ).stdout.strip("\r\n")  # fmt: skip
         found = {"username": user, "password": output} if user else json.loads(output)

@@ -362,5 +362,5 @@ def get(transport: Transport, url: str, headers: Mapping[str, str], limit: int) 
 
 def _unreachable(url: str, error: Exception) -> Unreachable:
     permanent = isinstance(error, ssl.SSLCertVerificationError | http.client.InvalidURL)
-    words = str(error) or type(error).__name__
-    return Unreachable(f"cannot reach {without_credentials(url)}: {words}", permanent=permanent)
+    message = str(error) or type(error).__name__
+    return Unreachable(f"cannot reach {without_credentials(url)}: {message}", permanent=permanent)

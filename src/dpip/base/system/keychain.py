@@ -50,8 +50,8 @@ def trusted_in_keychains(certificates: str, settings: Iterable[dict[str, Any]]) 
 def added_roots() -> bytes:
     """Return the authorities that the user and the administrator of a Mac have added."""
 
-    def security(*words: object) -> bytes:
-        command = [_SECURITY, *map(str, words)]
+    def security(*arguments: object) -> bytes:
+        command = [_SECURITY, *map(str, arguments)]
         return subprocess.run(command, capture_output=True, check=False, timeout=10).stdout
 
     with (

@@ -222,9 +222,9 @@ class PrivateFiles:
 
     def blocks_for_indexes(self, archives: Archives) -> RestrictedBlockstore:
         """Return the store for others' indexes. They can link to any CID, and so publish it."""
-        return RestrictedBlockstore(archives, archive=self.is_private, block=self._is_whole_file)
+        return _BlocksForIndexes(archives, self)
 
-    def _is_whole_file(self, cid: CID) -> bool:
+    def is_whole_file(self, cid: CID) -> bool:
         """Return whether a block is all of a private file, so that lock files have its hash."""
         key = cid.multihash.removeprefix(_SHA256).hex()
         return (key in self._keys or key in self.owner_files) and self.is_private(key)
@@ -329,6 +329,58 @@ class PrivateFiles:
 
 # Any index can list any hash, and lock files contain the hashes of private files. So a private file
 # only becomes public if it can be downloaded from the public index that lists it.
+
+
+class PublicBlocks(RestrictedBlockstore):
+    """The blocks that everybody may read."""
+
+    def __init__(self, archives: Archives, files: PrivateFiles) -> None:
+        super().__init__(archives)
+        self._private_files = files
+
+    def hides_archive(self, sha256: str) -> bool:
+        """Return whether a file is private."""
+        return self._private_files.is_private(sha256)
+
+    def hides_block(self, cid: CID) -> bool:
+        """Return whether only private files are known to have a block."""
+        return self._private_files.is_private_block(cid)
+
+    def note_served(self, cid: CID, data: bytes) -> None:
+        """Release the chunks that a public block links to."""
+        self._private_files.parts.note_served(cid, data)
+
+
+class ReaderBlocks(RestrictedBlockstore):
+    """All blocks but those of the files that only the owner may read."""
+
+    def __init__(self, archives: Archives, files: PrivateFiles) -> None:
+        super().__init__(archives)
+        self._private_files = files
+
+    def hides_archive(self, sha256: str) -> bool:
+        """Return whether a file is the owner's alone."""
+        return sha256 in self._private_files.owner_files
+
+    def hides_block(self, cid: CID) -> bool:
+        """Return whether only such files are known to have a block."""
+        return self._private_files.is_owner_block(cid)
+
+    def note_served(self, cid: CID, data: bytes) -> None:
+        """Release the chunks that a block for readers links to."""
+        self._private_files.owner_parts.note_served(cid, data)
+
+
+class _BlocksForIndexes(RestrictedBlockstore):
+    def __init__(self, archives: Archives, files: PrivateFiles) -> None:
+        super().__init__(archives)
+        self._private_files = files
+
+    def hides_archive(self, sha256: str) -> bool:
+        return self._private_files.is_private(sha256)
+
+    def hides_block(self, cid: CID) -> bool:
+        return self._private_files.is_whole_file(cid)
 
 
 class PublicCopies:

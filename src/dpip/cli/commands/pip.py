@@ -66,12 +66,12 @@ def run_raw(argv: Sequence[str]) -> int:
     from dpip.client.environment import run
     from dpip.client.target_environment import pip_command, pip_process
 
-    words = [word for word in argv if word != NO_NODE]
+    arguments = [word for word in argv if word != NO_NODE]
     name = _command_name(argv)
     # After another option, the last word may be its value, as in `install six --log -h`.
     has_other_options = any(word.startswith("-") for word in argv[:-1])
     asks_help = argv[-1] in {"-h", "--help"} and not has_other_options
-    command = pip_command(name, words, os.environ, only_help=asks_help)
+    command = pip_command(name, arguments, os.environ, only_help=asks_help)
     uses_no_index = not name or name in LOCAL or asks_help
     if NO_NODE in argv or uses_no_index:
         return run(*pip_process(command, os.environ))
@@ -121,16 +121,16 @@ def run_through_node(
     # pipenv asks through pip, but writes a lock file, which must not get the node's own links. The
     # node looks for this mark in the User-Agent (`node/relay/host_links.py`).
     marks = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if program == "pipenv" else {}
-    words, variables = command, dict[str, str]()
+    arguments, variables = command, dict[str, str]()
     if _is_pip(command) and program != "uv":
         # With `--cert company.pem`, pip would trust only that file, and so not the proxy. As a
         # variable, the file can be replaced by one that has both. `uv pip` reads no PIP_CERT.
-        words, variables = without_cert_option(command)
+        arguments, variables = without_cert_option(command)
     report, start = ProxyReport(), launch or run
-    with environment_through_node(words, fallback, variables, report) as environ:
+    with environment_through_node(arguments, fallback, variables, report) as environ:
         began = time.time()
         if environ:
-            code = start(words, {**environ, **marks})
+            code = start(arguments, {**environ, **marks})
         else:
             # Without the node, the command runs as it was given, with any `--cert`.
             code = start(command, {**os.environ, **marks})

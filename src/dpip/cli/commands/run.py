@@ -38,11 +38,11 @@ def run_raw(argv: Sequence[str]) -> int:
         sys.stdout.write(HELP)
         return 0
     without_node = argv[:1] == [NO_NODE]
-    words = list(argv[1:] if without_node else argv)
-    words = words[1:] if words[:1] == ["--"] else words
-    if not words or words[0].startswith("-"):
+    arguments = list(argv[1:] if without_node else argv)
+    arguments = arguments[1:] if arguments[:1] == ["--"] else arguments
+    if not arguments or arguments[0].startswith("-"):
         raise UsageError("no command given", hint="use it as in `dpip run -- uv sync`")
     os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
     if without_node:
-        return run(words, os.environ)
-    return run_through_node(words, f"{words[0]} runs with its own settings")
+        return run(arguments, os.environ)
+    return run_through_node(arguments, f"{arguments[0]} runs with its own settings")

@@ -84,7 +84,6 @@ class NodeSync:
             upstream=pages,
             # Upstream's changelog does not cover followed indexes.
             changelog=upstream.changelog if scope.config.changelog and is_only_source else None,
-            index_url=lambda: upstream.root,
             scope=scope,
             rules=scope.fingerprint,
             is_own=lambda name: not self._index.is_private(name),

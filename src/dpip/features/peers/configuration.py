@@ -47,10 +47,9 @@ def peer_config(settings: Settings, index: Index, state: State, heads: IndexHead
         name=settings.name,
         trust=Trust.from_settings(
             settings.trusted_nodes,
-            is_private=index.is_private,
+            index,
             is_followed=heads.is_followed,
             blocked=blocked,
-            is_restricted=index.is_restricted,
         ),
         heads=heads,
         blocked=blocked,

@@ -145,7 +145,7 @@ class PeersService(Service, Explainer):
 
         def is_trusted(sender: str) -> bool:
             if sender.startswith(PEER_SENDER):
-                return self._config.trust.believes(sender.removeprefix(PEER_SENDER))
+                return self._config.trust.still_trusts(sender.removeprefix(PEER_SENDER))
             # The team decides about the pages from its node.
             return sender == cluster or sender.startswith(TEAM_SENDER)
 

@@ -114,7 +114,7 @@ def _install(  # noqa: PLR0917
     report: ProxyReport,
 ) -> str:
     """Run a command in a new copy of a project; return its error, or "" if it succeeds."""
-    tool, *words = command
+    tool, *arguments = command
     program = str(environment_python({})) if tool == "pip" else find_program(tool)
     if program is None:
         raise UsageError(f"{tool} is not on PATH")
@@ -125,7 +125,7 @@ def _install(  # noqa: PLR0917
         if error := _run(create, work, os.environ):
             raise UsageError(f"cannot create an environment with {python}: {error}")
         inner = str(environment.joinpath(*PYTHON))
-        own = [program, *(("-m", "pip", "--python", inner) if tool == "pip" else ()), *words]
+        own = [program, *(("-m", "pip", "--python", inner) if tool == "pip" else ()), *arguments]
         variables = {**_isolating(environment, work / "cache"), **variables}
         with contextlib.chdir(folder), through_node(own, variables, report) as environ:
             if environ is None:

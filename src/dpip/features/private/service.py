@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -41,6 +40,7 @@ class PrivateService(Service):
     def __init__(self, core: NodeCore) -> None:
         self._core = core
         self.packages = PrivatePackages(core.stored.state)
+        self.uploads = PrivateUploads(core, self.packages)
         self.source = NamedSource(PRIVATE, PrivatePages(self.packages), POLICY)
         self.routes = [
             Route("/integrity/{filename}", GET, Access.PROJECTS, self._attestations),
@@ -56,21 +56,6 @@ class PrivateService(Service):
             **operation(changes.yank_upload, then=self._refresh),
             **operation(changes.delete_upload, then=self._refresh),
         }
-
-    @cached_property
-    def uploads(self) -> PrivateUploads:
-        """What stores uploads. It is made at its first use, when the node has its `source`."""
-        core = self._core
-        return PrivateUploads(
-            private=self.packages,
-            archives=core.stored.contents.files,
-            catalog=core.stored.catalog,
-            routes=core.index.routes,
-            pages_of=core.pages.of_source,
-            on_route_change=core.index.routes.reload,
-            private_files=core.index.private_files,
-            on_use=core.stored.contents.touch,
-        )
 
     def is_token(self, secret: str) -> bool:
         """Return whether a secret is that of a valid token. Every token may read."""

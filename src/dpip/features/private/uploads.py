@@ -28,46 +28,25 @@ from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import ipfs_errors
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
-    from dpip.cache.files.restricted_files import PrivateFiles
-    from dpip.cache.pages.cache import PageCache
     from dpip.features.private.packages import ImportedFile, PrivatePackages
-    from dpip.ipfs.archive import ArchiveStore
-    from dpip.store.catalog.catalog import Catalog
+    from dpip.node.core import NodeCore
 
 READ_SIZE = 2**20
 
 
 class PrivateUploads:
-    """Stores verified uploads. `on_route_change` applies the new routing table.
+    """Stores verified uploads in a node."""
 
-    `pages_of` returns the pages of a source in that table. `on_use` notes the use of archives. One
-    that was downloaded before it is uploaded is then not removed by a running round of the size
-    limit.
-    """
-
-    def __init__(
-        self,
-        *,
-        private: PrivatePackages,
-        archives: ArchiveStore,
-        catalog: Catalog,
-        routes: Callable[[], Routes],
-        pages_of: Callable[[str], PageCache],
-        on_route_change: Callable[[], None],
-        private_files: PrivateFiles,
-        on_use: Callable[[list[str]], None],
-    ) -> None:
+    def __init__(self, core: NodeCore, private: PrivatePackages) -> None:
         self._private = private
-        self._archives = archives
-        self._catalog = catalog
-        self._routes = routes
-        self._pages_of = pages_of
-        self._pages = pages_of(PRIVATE)
-        self._on_route_change = on_route_change
-        self._private_files = private_files
-        self._on_use = on_use
+        self._contents = core.stored.contents
+        self._archives = core.stored.contents.files
+        self._catalog = core.stored.catalog
+        self._routes = core.index.routes
+        self._pages = core.pages
+        self._private_files = core.index.private_files
 
     async def accept(self, upload: Upload) -> None:
         """Store and list an upload durably. Raises FileExists and UploadForbidden."""
@@ -79,8 +58,8 @@ class PrivateUploads:
         # The owner may have downloaded the same file from the index that it is moving from.
         self._private_files.owner_files.discard(upload.sha256)
         if is_new:
-            self._on_route_change()
-            await self._pages.refresh(name)
+            self._routes.reload()
+            await self._pages.of_source(PRIVATE).refresh(name)
 
     async def accept_project(
         self, name: str, files: Sequence[ImportedFile], source: str, user: str
@@ -96,8 +75,8 @@ class PrivateUploads:
         await asyncio.to_thread(self._store_project, name, files, source, user)
         for sha256 in hashes:
             self._private_files.owner_files.discard(sha256)
-        self._on_route_change()
-        await self._pages.refresh(name)
+        self._routes.reload()
+        await self._pages.of_source(PRIVATE).refresh(name)
 
     async def _check_complete(self, name: str, files: Sequence[ImportedFile]) -> None:
         """Raise UploadForbidden unless the files include all that the name has now."""
@@ -107,7 +86,7 @@ class PrivateUploads:
         if source != DEFAULT_SOURCE:
             # Upstream is not asked, as that would reveal the name.
             with contextlib.suppress(DpipError):
-                await self._pages_of(source).get(PageRequest(name, Freshness.CONFIRMED))
+                await self._pages.of_source(source).get(PageRequest(name, Freshness.CONFIRMED))
         record, page = self._catalog.page_record(name), self._catalog.project(name)
         if record is None or record.absent or record.source != source or page is None:
             return
@@ -179,8 +158,10 @@ class PrivateUploads:
     def _store(self, upload: Upload, now: float) -> bool:
         """Store the archive; return whether it is new."""
         filename = upload.distribution.filename
+        # The archive may have been downloaded before. Once it counts as used, a running round of
+        # the size limit does not remove it.
         with ipfs_errors():
-            self._on_use([upload.sha256])
+            self._contents.touch([upload.sha256])
         stored = self._archives.find(upload.sha256, filename)
         if stored is not None and stored.size == upload.size:
             return False

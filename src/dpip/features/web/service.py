@@ -38,9 +38,9 @@ class WebService(Service):
             core.readiness,
             guard,
             traffic=core.traffic,
-            peers=peers.report,
+            peers=peers,
             identify=partial(identify, core.access, core.owner),
-            store_use=core.maintenance.use,
+            maintenance=core.maintenance,
             membership=team.membership,
             stop=core.stop,
         )

@@ -13,11 +13,11 @@ if TYPE_CHECKING:
 
     from dpip.cache.files.traffic import Traffic
     from dpip.features.guard.service import GuardService
-    from dpip.features.peers.peer import PeerStatus
+    from dpip.features.peers.service import PeersService
     from dpip.features.team.membership import Membership
     from dpip.features.web.visitors import Visitor
     from dpip.node.index import Index
-    from dpip.node.maintenance.schedule import StoreUse
+    from dpip.node.maintenance.schedule import StoreMaintenance
     from dpip.node.readiness import Readiness
     from dpip.settings import Settings
     from dpip.store.stores import Stores
@@ -33,9 +33,9 @@ class WebSite:
     readiness: Readiness
     guard: GuardService
     traffic: Traffic
-    peers: Callable[[], list[PeerStatus]]
+    peers: PeersService
     identify: Callable[[Request], Visitor]
-    store_use: Callable[[], StoreUse]
+    maintenance: StoreMaintenance
     stop: asyncio.Event
     """Ends the event streams, for which a server that stops would wait."""
     membership: Membership | None = None

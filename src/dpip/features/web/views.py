@@ -94,7 +94,7 @@ class Views:
                 "week": plot_week(site.traffic.hours, time.time()),
                 "savings": site.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
-                "store": await self.run(site.store_use),
+                "store": await self.run(site.maintenance.use),
                 "peers": await self._peers(),
             }
         return "overview", values
@@ -184,7 +184,7 @@ class Views:
         return {"coverage": self._coverage[1], "failing": queue.failing(self._catalog, PAGE_SIZE)}
 
     async def _peers(self) -> list[PeerView]:
-        return await self.run(read_peers, self._site.settings, self._site.peers())
+        return await self.run(read_peers, self._site.settings, self._site.peers.report())
 
     def _visible(self, visitor: Visitor) -> IsVisible:
         return partial(visitor.may_see, self._site.index.routes())

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import time
+from abc import ABC, abstractmethod
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
@@ -16,7 +17,7 @@ from ..errors import ArchiveUnreadable, ContentMismatch, NotFound
 from .archives import leaf_key
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Iterable, Iterator
 
     from ..archive.store import StoredArchive
     from ..blockstore import Block
@@ -100,37 +101,30 @@ class ArchiveBlockstore:
         return [(sha256.hex(), at, size) for sha256, at, size in rows]
 
 
-class RestrictedBlockstore(ArchiveBlockstore):
-    """Block store for clients without access to private packages.
+class RestrictedBlockstore(ArchiveBlockstore, ABC):
+    """Block store that hides some archives. Leaves that other archives share are available."""
 
-    `archive` returns whether an archive (by SHA-256) is private, `block` whether a block is, such
-    as an archive's root. Leaves that other archives share are available. `served` is called with
-    each returned block.
-    """
+    @abstractmethod
+    def hides_archive(self, sha256: str) -> bool:
+        """Return whether no leaf may be read from an archive."""
 
-    def __init__(
-        self,
-        archives: Archives,
-        *,
-        archive: Callable[[str], bool],
-        block: Callable[[CID], bool],
-        served: Callable[[CID, bytes], None] = lambda _, __: None,
-    ) -> None:
-        super().__init__(archives)
-        self._served = served
-        self._is_private_archive = archive
-        self._is_private_block = block
+    @abstractmethod
+    def hides_block(self, cid: CID) -> bool:
+        """Return whether a block is hidden, such as the root of a hidden archive."""
+
+    def note_served(self, cid: CID, data: bytes) -> None:
+        """Take note of a block that `get` returns. By default, nothing is noted."""
 
     def get(self, cid: CID) -> bytes:
         """Return the block's bytes, or raise NotFound."""
         self._check(cid)
         data = super().get(cid)
-        self._served(cid, data)
+        self.note_served(cid, data)
         return data
 
     def has(self, cid: CID) -> bool:
-        """Return whether the store has the block and it is not private."""
-        return not self._is_private_block(cid) and super().has(cid)
+        """Return whether the store has the block and it is not hidden."""
+        return not self.hides_block(cid) and super().has(cid)
 
     def size(self, cid: CID) -> int:
         """Return the block's length in bytes, or raise NotFound."""
@@ -138,11 +132,11 @@ class RestrictedBlockstore(ArchiveBlockstore):
         return super().size(cid)
 
     def _check(self, cid: CID) -> None:
-        if self._is_private_block(cid):
+        if self.hides_block(cid):
             raise NotFound(f"no block {cid}")
 
     def _slices(self, cid: CID) -> list[Slice]:
-        return [one for one in super()._slices(cid) if not self._is_private_archive(one[0])]
+        return [one for one in super()._slices(cid) if not self.hides_archive(one[0])]
 
 
 def _read(archive: StoredArchive, at: int, size: int) -> bytes:

@@ -18,9 +18,8 @@ from typing import TYPE_CHECKING
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
-from dpip.cache.files.restricted_files import PublicCopies
+from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.ipfs import CID, RAW, inline
-from dpip.ipfs.disk import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidCid
 from dpip.ipfs.gateway import requested_path
 from dpip.node.access.access_control import CROSS_SITE, Readers
@@ -62,20 +61,8 @@ class PackageAccess:
         self.copies = PublicCopies(
             private_files, index.files, max_size=settings.max_file_size, offline=settings.offline
         )
-        self.public_blocks = RestrictedBlockstore(
-            stored.contents,
-            archive=private_files.is_private,
-            block=private_files.is_private_block,
-            served=private_files.parts.note_served,
-        )
-        """The public blocks."""
-        self.reader_blocks = RestrictedBlockstore(
-            stored.contents,
-            archive=private_files.owner_files.__contains__,
-            block=private_files.is_owner_block,
-            served=private_files.owner_parts.note_served,
-        )
-        """All blocks but those of the files that only the owner may read."""
+        self.public_blocks = PublicBlocks(stored.contents, private_files)
+        self.reader_blocks = ReaderBlocks(stored.contents, private_files)
         self._owner = owner
 
     def _is_token(self, secret: str) -> bool:

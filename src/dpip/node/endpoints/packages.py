@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.cache.files.hits import counting_hits
+from dpip.node.access.sessions import has_token
 from dpip.node.endpoints.stored_files import StoredFiles
 from dpip.node.relay.host_paths import HostPaths
 from dpip.simple.server import FileServer, PageResponses, ProvenanceResponses
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from starlette.requests import Request
 
     from dpip.node.access.policy import View
@@ -28,7 +26,6 @@ class PackageHandlers:
 
     core: NodeCore
     rules: ReleaseRules
-    is_owner: Callable[[Request], bool]
 
     def pages(self, view: View) -> PageResponses:
         """Build what answers `/simple/`."""
@@ -50,37 +47,53 @@ class PackageHandlers:
 
     def host_paths(self, serve_file: ServeFile, view: View) -> HostPaths:
         """Build what answers `/upstream/`. It hands requests for files to `serve_file`."""
-
-        def may_pass_on(name: str) -> bool:
-            return (
-                view.is_reader and self._is_unrestricted() and not self.core.index.is_closed(name)
-            )
-
-        async def read_metadata(key: str, filename: str) -> bytes:
-            is_open = view.is_reader and key not in self.core.stored.owner_files
-            return await (self.core.files.any_metadata if is_open else view.files.metadata)(
-                key, filename
-            )
-
+        core = self.core
         return HostPaths(
-            self.core.defaults,
+            core.defaults,
             view.pages,
-            self.core.stored.catalog,
-            rendered=self.core.pages.rendered,
+            core.stored.catalog,
+            _RulesOfView(core, self.rules, view),
+            rendered=core.pages.rendered,
             serve_file=serve_file,
-            read_metadata=read_metadata,
-            is_private=self.core.index.is_private,
-            may_pass_on=may_pass_on,
-            is_owner=self.is_owner,
-            for_readers=view.is_reader,
-            check_name=partial(self.rules.check_file, ""),
         )
 
     def attestations(self) -> ProvenanceResponses:
         """Build what answers for the provenance of downloaded files."""
         return ProvenanceResponses(lambda _: None, self.core.provenances.get)
 
-    def _is_unrestricted(self) -> bool:
+
+@dataclass(frozen=True, slots=True)
+class _RulesOfView:
+    """The `HostRules` for the callers of a view."""
+
+    core: NodeCore
+    rules: ReleaseRules
+    view: View
+
+    @property
+    def for_readers(self) -> bool:
+        return self.view.is_reader
+
+    def is_owner(self, request: Request) -> bool:
+        return has_token(self.core.owner, request)
+
+    def is_private(self, name: str) -> bool:
+        return self.core.index.is_private(name)
+
+    def may_pass_on(self, name: str) -> bool:
+        index = self.core.index
+        if not self.view.is_reader or self.core.settings.offline:
+            return False
         # A rule that hides a file also holds for its host.
-        has_rules = self.rules.has_any or any(layer.hides_files for layer in self.core.index.layers)
-        return not (self.core.settings.offline or has_rules)
+        if self.rules.has_any or any(layer.hides_files for layer in index.layers):
+            return False
+        return not index.is_closed(name)
+
+    async def check_filename(self, filename: str) -> None:
+        await self.rules.check_file("", filename)
+
+    async def metadata(self, key: str, filename: str) -> bytes:
+        if self.view.is_reader and key not in self.core.stored.owner_files:
+            return await self.core.files.any_metadata(key, filename)
+        # The files of the view check whether this one is private.
+        return await self.view.files.metadata(key, filename)

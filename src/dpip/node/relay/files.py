@@ -1,8 +1,8 @@
 """The files that tools request from their hosts.
 
 A file that a stored page lists at the requested URL comes from the store, else from peers or the
-host, and is verified. `file_claims.py` decides which page is believed. HEAD and small ranges start
-no download (`simple/server/file_responses.py`).
+host, and is verified. `file_claims.py` decides which page is trusted for a file. HEAD and small
+ranges start no download (`simple/server/file_responses.py`).
 
 Any other file is left to its host. So is one that the host refuses, so that the tool sees the real
 response. A tool's login never fetches a file for the node's own index, which others can read.
@@ -90,6 +90,7 @@ class RelayedFiles:
             # A tool that is offline itself gets 504 from its proxy, as from any cache.
             if self._offline and not request.wants_stored:
                 raise NotStored(f"{request.filename} is not stored, and the node is offline")
+            # The public index must not learn a private name, nor send a stranger's file under it.
             if self._index.is_private(name) and self._defaults.is_public(request.location):
                 raise FileNotFound(f"{name!r} has another source than the public index")
             raise NotForPackages(f"no stored page lists {request.filename}")
@@ -97,15 +98,20 @@ class RelayedFiles:
         is_metadata = request.filename.endswith(METADATA_SUFFIX)
         if is_metadata and not self._may_offer_metadata(request, found):
             raise NotForPackages("the index offers no metadata file")
-        if not is_metadata and decision is not FileDecision.USE:
-            has_fallback = decision is FileDecision.REVALIDATE
-            again = self._as_listed(found) if has_fallback else found
-            try:
-                return await self._serve_file(request, again, download=True)
-            except _HostFailed as error:
-                is_outage = isinstance(error.cause, UpstreamUnavailable)
-                if not (has_fallback and is_outage) or isinstance(error.cause, AccessDenied):
-                    raise
+        if is_metadata or decision is FileDecision.USE:
+            return await self._serve_file(request, found)
+        if decision is not FileDecision.REVALIDATE:
+            # A stored file with this hash proves nothing about this host, which must send it.
+            return await self._serve_file(request, found, download=True)
+        # The page has no hash, so the host may have replaced the file since it was stored.
+        try:
+            return await self._serve_file(request, self._as_listed(found), download=True)
+        except _HostFailed as error:
+            # A refused login is an UpstreamUnavailable too, but the tool must hear of it.
+            is_refused = isinstance(error.cause, AccessDenied)
+            if is_refused or not isinstance(error.cause, UpstreamUnavailable):
+                raise
+        # In an outage, the stored copy is better than none.
         return await self._serve_file(request, found)
 
     async def _find(
@@ -113,6 +119,7 @@ class RelayedFiles:
     ) -> tuple[FileRecord, FileDecision] | None:
         """Return the file at the URL of a request and how to use it, after fetching its page."""
         writes = self._pages.writes
+        # The tool may have got the page a moment ago, before it was stored.
         await writes.finish(name)
         listed = await self._listed(request, name)
         if listed is not None and not self._needs_page_with_login(request, listed[0]):
@@ -122,15 +129,19 @@ class RelayedFiles:
             with contextlib.suppress(DpipError):
                 page = await self._relayed_pages.look_up(request, address)
                 if writes.is_postponed(name):
+                    # Storing a large page takes longer than the download. Only the entry of this
+                    # file is decoded now, and the page is stored when the node is idle.
                     files = await asyncio.to_thread(self._files_on, page, request.archive_name)
-                    if listed := self._believed(request, files):
+                    if listed := self._first_usable(request, files):
                         break
                 await writes.finish(name)
             if listed := await self._listed(request, name):
                 break
         return listed
 
-    def _is_at_hand(self, request: ToolRequest, file: FileRecord, decision: FileDecision) -> bool:
+    def _is_answerable_from_store(
+        self, request: ToolRequest, file: FileRecord, decision: FileDecision
+    ) -> bool:
         """Return whether a request for a file can be answered without asking anybody."""
         catalog = self._catalog.for_index(file.index_url)
         if request.filename.endswith(METADATA_SUFFIX) and catalog.metadata(file.key) is not None:
@@ -175,9 +186,9 @@ class RelayedFiles:
             self._files[url] = self._files[OWN_INDEX].for_index(catalog)
         # Others can read the node's own index, so it must not get what needs the tool's login.
         as_node = self._has_other_login(request, file)
-        asks_host = not request.wants_stored and (
-            file.sidecar or not self._connections.is_down(request)
-        )
+        # During an outage, pages offer metadata that the index does not. That is read from wheels.
+        may_be_from_host = file.sidecar or not self._connections.is_down(request)
+        asks_host = may_be_from_host and not request.wants_stored
         files = self._files[url].for_file(
             file,
             self._index.files if as_node else self._connections.files(request),
@@ -197,6 +208,8 @@ class RelayedFiles:
         try:
             return await serve(http, RequestedFile.of(http, file.key, request.filename))
         except (FileNotFound, UpstreamUnavailable, ForbiddenAddress) as error:
+            # Usually the proxy then asks the host, so that the tool gets the real error. It must
+            # not do so offline.
             is_final = self._offline or (isinstance(error, NotStored) and not download)
             raise (KnownFileFailed(error) if is_final else _HostFailed(error)) from None
 
@@ -210,9 +223,11 @@ class RelayedFiles:
             files = await asyncio.to_thread(
                 catalog.for_index(url).files_named, name, request.archive_name, listed=False
             )
-            return self._believed(request, files)
+            return self._first_usable(request, files)
 
         urls = catalog.indexes(name)
+        # The files of a private name are answered by the node's own index (`relay.py`), unless the
+        # tool asks the index of its route.
         if not self._index.is_private(name):
             urls.insert(0, OWN_INDEX)
         # The indexes of this command come first.
@@ -229,15 +244,18 @@ class RelayedFiles:
             return found
         return None
 
-    def _believed(
+    def _first_usable(
         self, request: ToolRequest, files: list[FileRecord]
     ) -> tuple[FileRecord, FileDecision] | None:
         """Return the first of some files of a page that counts for a request, and how to use it."""
+        # The query may be a signature, which differs each time that the page is sent.
         wanted = _without_query(request.url).removesuffix(METADATA_SUFFIX)
         for file in files:
             if _without_query(file.url) == wanted:
                 decision = decide(self._claim(file), self._wanted(request))
-                if request.wants_stored and not self._is_at_hand(request, file, decision):
+                if request.wants_stored and not self._is_answerable_from_store(
+                    request, file, decision
+                ):
                     continue
                 if decision is not FileDecision.IGNORE:
                     return file, decision

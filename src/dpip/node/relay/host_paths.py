@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 from urllib.parse import unquote
 
 from dpip.base.http.urls import location_of
@@ -40,8 +40,6 @@ from dpip.simple.server import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
     from starlette.requests import Request
     from starlette.responses import Response
 
@@ -50,17 +48,44 @@ if TYPE_CHECKING:
     from dpip.node.relay.host_links import Links
     from dpip.simple.model import Project
     from dpip.simple.page import Page, PageSource
-    from dpip.simple.server import ReadMetadata, RenderedPages, ServeFile
+    from dpip.simple.server import RenderedPages, ServeFile
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
+
+
+class HostRules(Protocol):
+    """What one kind of caller may get from the node's own index, or from a host."""
+
+    @property
+    def for_readers(self) -> bool:
+        """Whether the callers may read private packages."""
+        ...
+
+    def is_owner(self, request: Request) -> bool:
+        """Return whether a request has the owner's token."""
+        ...
+
+    def is_private(self, name: str) -> bool:
+        """Return whether a project has another source than upstream."""
+        ...
+
+    def may_pass_on(self, name: str) -> bool:
+        """Return whether no rule keeps a tool from asking the host about a public project."""
+        ...
+
+    async def check_filename(self, filename: str) -> None:
+        """Raise a DpipError for a file that no page lists, if its release is blocked."""
+        ...
+
+    async def metadata(self, key: str, filename: str) -> bytes:
+        """Return the metadata of a file that the callers may have."""
+        ...
 
 
 class HostPaths:
     """Answers for a host of upstream from the node's own index.
 
-    `pages` are those that the caller may see; `is_private` says which of them are private.
-    `check_name` raises PackageBlocked for the name of a file that no page lists, if its release is
-    blocked. `for_readers` says whether the callers may read private packages.
+    `pages` are those that the caller may see. Requests for files are handed to `serve_file`.
 
     The methods take a `stand_in` if snapshots answer for the host: it then has only their files.
     """
@@ -70,29 +95,20 @@ class HostPaths:
         defaults: DefaultIndexes,
         pages: PageSource,
         catalog: Catalog,
+        rules: HostRules,
         *,
         rendered: RenderedPages,
         serve_file: ServeFile,
-        read_metadata: ReadMetadata,
-        is_private: Callable[[str], bool],
-        may_pass_on: Callable[[str], bool],
-        is_owner: Callable[[Request], bool],
-        for_readers: bool,
-        check_name: Callable[[str], Awaitable[object]],
     ) -> None:
         self._defaults = defaults
         self._pages = pages
         self._catalog = catalog
+        self._rules = rules
         self.serve_file = serve_file
-        self._is_private = is_private
-        self._may_pass_on = may_pass_on
-        self._is_owner = is_owner
-        self._for_readers = for_readers
-        self._check_name = check_name
         self._links = HostLinks(defaults, catalog)
         # A page in a tool's cache would list files that an offline node cannot serve.
         self._page_responses = PageResponses(pages, rendered, max_age=0)
-        self._json = JsonResponses(pages, read_metadata)
+        self._json = JsonResponses(pages, rules.metadata)
 
     async def answer(
         self, http: Request, location: str, stand_in: StandInFiles | None = None
@@ -134,7 +150,7 @@ class HostPaths:
         if links.has_followed_files:
             # The proxy warns the user of links below FOLLOWED_FILES.
             response.headers[FOLLOWED_PROJECT] = page.name
-        if request.started is not None or self._is_private(page.name):
+        if request.started is not None or self._rules.is_private(page.name):
             # For pip, writing a page to its cache takes longer than getting it again.
             # `uv lock --offline` would take a private page for that of the public index.
             response.headers["cache-control"] = "no-store"
@@ -148,7 +164,7 @@ class HostPaths:
         name = project_from_filename(filename.removesuffix(METADATA_SUFFIX))
         if name is None:
             raise NotForPackages(f"{location[:200]!r} is no package")
-        record = None if self._is_private(name) else self._find(request, name, stand_in)
+        record = None if self._rules.is_private(name) else self._find(request, name, stand_in)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
         attempts = [Freshness.RECENT, Freshness.CONFIRMED]
         for freshness in [Freshness.STORED] if freshness_of(http) is Freshness.STORED else attempts:
@@ -157,7 +173,7 @@ class HostPaths:
                     await self._pages.get(PageRequest(name, freshness))
                     record = self._find(request, name, stand_in)
         if record is None:
-            await self._check_name(filename.removesuffix(METADATA_SUFFIX))
+            await self._rules.check_filename(filename.removesuffix(METADATA_SUFFIX))
             if FOLLOWED_FILES in location:
                 raise NotFollowed(f"{filename!r} is from an index that is not followed here")
             self._pass_on(request, name, stand_in)
@@ -165,7 +181,7 @@ class HostPaths:
         return record.key
 
     def _request(self, http: Request, location: str) -> HostRequest:
-        return HostRequest(http, location, self._is_owner(http), self._for_readers)
+        return HostRequest(http, location, self._rules.is_owner(http), self._rules.for_readers)
 
     def _find(
         self, request: HostRequest, name: str, stand_in: StandInFiles | None
@@ -178,7 +194,7 @@ class HostPaths:
         location = request.location.removesuffix(METADATA_SUFFIX)
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
-        found = self._catalog.files_named(name, filename, listed=self._is_private(name))
+        found = self._catalog.files_named(name, filename, listed=self._rules.is_private(name))
         if stand_in is not None:
             found = [one for one in found if (one.filename, one.sha256) in stand_in]
         if FOLLOWED_FILES in location:
@@ -192,20 +208,20 @@ class HostPaths:
             # Without a proxy, as for plain uv, the request cannot be left to the host.
             or not _may_ask_host(request, stand_in)
             # A private name has one source, whichever host the link names.
-            or self._is_private(name)
+            or self._rules.is_private(name)
         )
         return found[0] if found and is_name_enough else None
 
     def _pass_on(self, request: HostRequest, name: str, stand_in: StandInFiles | None) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""
-        is_public = not self._is_private(name)
-        if _may_ask_host(request, stand_in) and is_public and self._may_pass_on(name):
+        is_public = not self._rules.is_private(name)
+        if _may_ask_host(request, stand_in) and is_public and self._rules.may_pass_on(name):
             raise NotForPackages(f"this node has no such file of {name}")
 
     async def _links_of(
         self, request: HostRequest, page: Page, stand_in: StandInFiles | None
     ) -> Links:
-        is_private = self._is_private(page.name)
+        is_private = self._rules.is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
         if is_private or (request.agent.startswith("uv/") and self._defaults.public is None):
             await self._defaults.load()

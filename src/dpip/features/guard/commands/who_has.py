@@ -35,11 +35,11 @@ def run(args: argparse.Namespace) -> int:
     remember_environments(loaded.home, [*used_environments((), os.environ), *packed])
     with Progress("asking the nodes"):
         found = admin.get("who_has", subject=subject)
-    words = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
+    phrases = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
     nodes: dict[str, list[str]] = {}
     for copy in found["copies"]:
         node = f"{copy['node']} on {copy['machine']} ({copy['url'] or 'this home'})"
-        where = f"{words.get(copy['kind'], '')} {copy['where']}"
+        where = f"{phrases.get(copy['kind'], '')} {copy['where']}"
         line = f"{copy['release']}  since {moment(copy['since'])}  {where}"
         nodes.setdefault(short_line(node), []).append(f"  {short_line(line)}")
     lines = [line for node, copies in nodes.items() for line in (node, *copies)]

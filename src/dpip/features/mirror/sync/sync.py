@@ -36,8 +36,9 @@ from dpip.store.soundness import hash_archive
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
+    from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.files.downloads import Downloader
-    from dpip.cache.protocols import FileFetcher, PageFetcher
+    from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.read_metadata import MetadataFilter
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
@@ -89,10 +90,11 @@ class Sync:
 
     `rules` is the fingerprint of the scope. `is_own` returns whether a project may come from this
     upstream (private ones may not). `metadata_filter` applies metadata rules. `changelog` finds
-    upstream's changelog, `index_url` returns its URL.
+    upstream's changelog.
 
-    A stored file that is `owner_only` joins the mirror only if `origin` sends it again, because a
-    public page can list the hash of any file.
+    `origin` is the index itself, without peers and followed indexes. A stored file that is
+    `owner_only` joins the mirror only if that index sends it again, because a public page can list
+    the hash of any file.
     """
 
     def __init__(
@@ -109,16 +111,14 @@ class Sync:
         metadata_filter: MetadataFilter,
         now: Callable[[], float],
         changelog: FindChangelog | None = None,
-        index_url: Callable[[], str] = str,
         limits: SyncLimits | None = None,
         owner_only: Container[str] = (),
-        origin: FileFetcher | None = None,
+        origin: ConfiguredIndex | None = None,
     ) -> None:
         self._owner_only = owner_only
         self._origin = origin
         self._upstream = FilteredPages(upstream, lambda: scope, catalog, metadata_filter)
         self._catalog = catalog
-        self._index_url = index_url
         self._queue = queue
         self._archives = archives
         self._downloader = downloader
@@ -241,7 +241,7 @@ class Sync:
             # The name had a route to another source, or was private.
             return False
         # The mirror may have been given another upstream since.
-        return record.is_from(self._index_url())
+        return record.is_from(self._origin.root if self._origin else "")
 
     async def _store_if_plausible(
         self,

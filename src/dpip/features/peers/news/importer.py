@@ -110,7 +110,9 @@ class NewsImporter:
 
     async def _import(self, name: str) -> None:
         record = self._catalog.page_record(name)
-        if self._trust.is_private(name) or (record is not None and record.source != DEFAULT_SOURCE):
+        if self._trust.index.is_private(name) or (
+            record is not None and record.source != DEFAULT_SOURCE
+        ):
             return
         found = records.project(self._cache, name)
         if found is None:
@@ -129,7 +131,7 @@ class NewsImporter:
 
     async def _import_deletion(self, name: str, until: float) -> None:
         peer = self._database.sender(name)
-        if not peer or self._trust.believes(peer):
+        if not peer or self._trust.still_trusts(peer):
             await self._pages.mark_absent(name, until, peer and PEER_SENDER + peer)
 
     async def _import_yanks(self, claim: ProjectClaim, record: PageRecord) -> None:
@@ -149,7 +151,7 @@ class NewsImporter:
         """Store news. `based_on` is the sender of a page to which the peer has only added."""
         name, peer = project.name, self._database.sender(project.name)
         # The KOI cache still has the news of a peer that is no longer trusted.
-        if not self._trust.believes(peer):
+        if not self._trust.still_trusts(peer):
             return
         fetched = Fetched(project, Validators(sender=joint_sender(PEER_SENDER + peer, based_on)))
         await self._pages.store_news(name, fetched, at)
@@ -169,7 +171,7 @@ class NewsImporter:
     def _differs(self, name: str, claimed: str | None) -> bool:
         """Return whether the stored page differs from the reported one."""
         record = self._catalog.page_record(name)
-        if self._trust.is_private(name) or record is None or record.source != DEFAULT_SOURCE:
+        if self._trust.index.is_private(name) or record is None or record.source != DEFAULT_SOURCE:
             return False
         if record.absent:
             return claimed is not None

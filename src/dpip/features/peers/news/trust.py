@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
@@ -35,33 +35,51 @@ class Verdict(enum.Enum):
     IGNORE = "ignore it"
 
 
+class OwnIndex(Protocol):
+    """What the index of a node keeps from its peers."""
+
+    def is_private(self, name: str) -> bool:
+        """Return whether a normalized name is private to this node."""
+        ...
+
+    def is_restricted(self) -> bool:
+        """Return whether all packages are for readers only, so that peers get no news of any."""
+        ...
+
+
+class _AllPrivate:
+    def is_private(self, name: str) -> bool:  # noqa: ARG002
+        return True
+
+    def is_restricted(self) -> bool:
+        return False
+
+
 @dataclass(frozen=True, slots=True)
 class Trust:
     """Whose news counts, and which news is passed on.
 
-    `nodes` are the key hashes of the trusted nodes. `is_private` returns whether a normalized name
-    is private to this node, `is_followed` whether an IPNS name is published or subscribed here.
-    `blocked` nodes are ignored. While `is_restricted`, peers get no news of any project.
+    `nodes` are the key hashes of the trusted nodes, and `blocked` nodes are ignored. Without an
+    `index`, every name counts as private. `is_followed` returns whether an IPNS name is published
+    or subscribed here.
     """
 
     nodes: frozenset[str] = frozenset()
-    is_private: Callable[[str], bool] = field(default=lambda _: False)
+    index: OwnIndex = field(default_factory=_AllPrivate)
     is_followed: Callable[[str], bool] = field(default=lambda _: False)
     blocked: Container[KoiNetNode] = frozenset()
-    is_restricted: Callable[[], bool] = field(default=lambda: False)
 
     @classmethod
     def from_settings(
         cls,
         nodes: Iterable[str],
+        index: OwnIndex | None = None,
         *,
-        is_private: Callable[[str], bool] = lambda _: True,
         is_followed: Callable[[str], bool] = lambda _: False,
         blocked: Container[KoiNetNode] = frozenset(),
-        is_restricted: Callable[[], bool] = lambda: False,
     ) -> Trust:
         """Return the trust rules for nodes given by RID or key hash."""
-        return cls(frozenset(map(key_hash, nodes)), is_private, is_followed, blocked, is_restricted)
+        return cls(frozenset(map(key_hash, nodes)), index or _AllPrivate(), is_followed, blocked)
 
     def judge(self, rid: RID, sender: KoiNetNode | None) -> Verdict:
         """Return how to treat news of `rid` from the node that signed it."""
@@ -78,7 +96,7 @@ class Trust:
         name = project_of(rid)
         if name is None:
             return Verdict.IGNORE
-        if self.is_private(name):
+        if self.index.is_private(name):
             return Verdict.IGNORE
         return Verdict.CLAIM if self.trusts(sender) else Verdict.HINT
 
@@ -86,7 +104,7 @@ class Trust:
         """Return whether a node is trusted; unsigned messages never are."""
         return sender is not None and sender.names_key and sender.id in self.nodes
 
-    def believes(self, key_hash: str) -> bool:
+    def still_trusts(self, key_hash: str) -> bool:
         """Return whether what the node with a key hash has said before still counts."""
         return key_hash in self.nodes and KoiNetNode("peer", key_hash) not in self.blocked
 
@@ -94,7 +112,8 @@ class Trust:
         """Return whether the news with a RID, as text, is kept from peers."""
         if not rid.startswith((f"{PypiProject.text}:", f"{PypiFile.text}:")):
             return rid.startswith(f"{PypiVerdict.text}:") and "/private/" in rid
-        return self.is_restricted() or self.is_private(rid.split(":", 2)[2].partition("/")[0])
+        name = rid.split(":", 2)[2].partition("/")[0]
+        return self.index.is_restricted() or self.index.is_private(name)
 
     def hidden_from(self, asker: KoiNetNode | None) -> Callable[[str], bool]:
         """Return `is_hidden`, which is the same for all nodes. For koinode's responses."""
@@ -138,11 +157,15 @@ class TrustPolicy:
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
 
 
+_BLOCKED_TABLE = "CREATE TABLE IF NOT EXISTS blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID"
+
+
 class BlockedNodes:
     """Nodes that the owner has removed. Thread-safe."""
 
     def __init__(self, state: State) -> None:
         self._state = state
+        state.add_tables(_BLOCKED_TABLE)
         self._nodes = frozenset(node for (node,) in state.read("SELECT node FROM blocked_nodes"))
 
     def __contains__(self, node: object) -> bool:
