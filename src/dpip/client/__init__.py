@@ -1,1 +1,1 @@
-"""What runs in a command: the proxy for package tools, setup, doctor and prefetch."""
+"""What runs in a command: the proxy for package tools, starting the node, setup and doctor."""

@@ -1,1 +1,1 @@
-"""Building the real objects and running them: the node, its process, its upstream."""
+"""The node: a server for package tools, which relays their requests and keeps the answers."""

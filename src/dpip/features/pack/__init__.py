@@ -1,5 +1,5 @@
-"""`dpip pack`: creates executables. The code that they contain is in `bootstrap/`.
+"""`dpip pack`: creates executables. The code that they contain is in `resolver/bootstrap/`.
 
-`plan.py` resolves for each Python and platform, `scope.py` finds out where else a solution holds,
-`wheels.py` looks into its wheels, `program.py` finds what to run, and `archive.py` writes the file.
+`plan.py` resolves for each Python and platform, `wheels.py` looks into the wheels of a solution,
+`program.py` finds what to run, and `archive.py` writes the file.
 """
