@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from dpip.features.mirror.sync.queue import QUEUE_TABLE
 from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.page import Validators
@@ -112,8 +111,6 @@ def _put(database: sqlite3.Connection, numbers: range) -> None:
         "INSERT INTO pages VALUES (?,'',?,?,?)",
         ((n + 1, name_of(n), n, encode_value(project_of(n))) for n in numbers),
     )
-    for statement in QUEUE_TABLE:
-        database.execute(statement)
     database.executemany(
         "INSERT INTO followed VALUES (?,?,1,1,NULL,0,'')", ((name_of(n), SERIAL) for n in numbers)
     )

@@ -85,15 +85,13 @@ def test_recovery_keeps_the_readable_rows_and_the_damaged_file(home: Path) -> No
     assert (home / "state.damaged-1.db").exists()
 
 
-def test_interrupted_recovery_is_refused(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_recovery_is_refused(home: Path) -> None:
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
     (home / "state.db").unlink()
-    with monkeypatch.context() as patch:
-        patch.setattr(recovery, "relist_uploads", interrupt)
-        with pytest.raises(KeyboardInterrupt):
-            recovery.recover(home, RECOVERY_STEPS)
+    with pytest.raises(KeyboardInterrupt):
+        recovery.recover(home, [interrupt])
     with pytest.raises(StateLost, match="interrupted"):
         routes_at(home)
     assert recovery.recover(home, RECOVERY_STEPS) is not None

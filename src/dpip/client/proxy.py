@@ -399,9 +399,9 @@ class _Requests:
         # pip and uv can have different proxies and certificates, even within one command.
         settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
 
-        is_index = self._is_for_node(place, request)
+        is_for_node = self._is_for_node(place, request)
         # The node only reads. An upload, as by `uv publish`, goes to the host itself.
-        if is_index and request.only_reads:
+        if is_for_node and request.only_reads:
             response = self._ask(None, _for_node(proxy, place, path, request, settings))
             if not (response.status or response.data):
                 # The node was killed before it could answer. Connecting again starts a new one.
@@ -430,7 +430,7 @@ class _Requests:
             return False
         # Only content is worth telling the user about: nobody expects a 404 to be cached.
         if request.method == "GET" and response.status in {200, 206} and not _is_git(request):
-            if is_index:
+            if is_for_node:
                 proxy.report.passed_through.add(place[1])
             else:
                 proxy.report.unseen.add(place[1])

@@ -76,7 +76,8 @@ class NodeApplication:
             return JsonResponses(view.pages).answer
 
         def upstream(view: View) -> Endpoint:
-            # The owner, whose requests are relayed, is a reader.
+            # Only the owner's requests are relayed, and the owner is a reader. The relay hands
+            # those of other readers to `host_paths`, too.
             if view.is_reader:
                 return self.relay.answer
             return built.host_paths(self._serve_file, view).answer

@@ -61,6 +61,11 @@ class Node:
         core.access.tokens = extensions.reader_tokens
         core.changes.rules = extensions.rules
 
+    def prepare(self, url: str) -> None:
+        """Tell the features at which `url` the node listens, before anybody else learns that."""
+        for service in self._services:
+            service.prepare(url)
+
     def start_background(self, url: str) -> None:
         """Start all background tasks; `url` is the node's address."""
         start, stored = self.supervisor.start, self.stored

@@ -89,6 +89,7 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
     with contextlib.ExitStack() as until_stopped:
 
         def ready(url: str) -> None:
+            node.prepare(url)
             until_stopped.enter_context(process.node_record(settings.home, url))
             log.info("ready at %s", url)
             on_ready(url)

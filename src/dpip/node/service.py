@@ -11,6 +11,9 @@ if TYPE_CHECKING:
 class Service:
     """Does nothing. A feature overrides what it needs."""
 
+    def prepare(self, url: str) -> None:
+        """Do what needs the node's address, before it says that it is ready. An error stops it."""
+
     def start(self, url: str) -> None:
         """Start the background tasks, once the node answers at `url`."""
 

@@ -5,10 +5,9 @@ this database says which names are private, so an empty one never takes its plac
 beside it says that the home has one, and without a readable one nothing runs until the owner
 restores or recovers it.
 
-The tables that are made here keep a home safe, and so the core must know them whichever features a
-node has. `routes`, `uploads` and `teams` say which names and files are private, `rulings` whether a
-tool may bypass the node, and `tokens` is what a backup leaves out. Features write them. A feature
-makes any other table itself, with `add_tables`.
+The file has one format, so its tables are all made here, and a missing one counts as damage.
+Features have the queries on theirs. The core reads only what says which names and files are private
+and whether there are rules, which must hold without the features too (decision 40).
 
 It has no write-ahead log. Writes are rare, and so each commit is in the one file, whose loss is
 noticed.
@@ -48,12 +47,21 @@ CREATE TABLE routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROW
 CREATE TABLE rulings (
   topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
 );
+CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE teams (
   key TEXT PRIMARY KEY, is_joined INTEGER NOT NULL, serial INTEGER NOT NULL,
   confirmed_at REAL NOT NULL, routes TEXT NOT NULL, rules BLOB NOT NULL
 );
+CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER NOT NULL);
+CREATE TABLE upload_log (
+  filename TEXT NOT NULL, at TEXT NOT NULL, action TEXT NOT NULL, user TEXT NOT NULL,
+  reason TEXT NOT NULL
+);
+CREATE INDEX upload_log_by_file ON upload_log (filename);
 """
-TABLES = ("tokens", "uploads", "routes", "rulings", "teams")
+TABLES = (
+    "tokens", "uploads", "routes", "rulings", "blocked_nodes", "teams", "own_rules", "upload_log",
+)  # fmt: skip
 _MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
 
 
@@ -118,11 +126,6 @@ class State:
         with self.connection() as connection, connection:
             connection.execute("BEGIN IMMEDIATE")
             yield connection
-
-    def add_tables(self, script: str) -> None:
-        """Make the tables of a feature. Each statement must have `IF NOT EXISTS`."""
-        with self.connection() as connection:
-            connection.executescript(script)
 
     def read(self, query: str, *values: object) -> list[Any]:
         """Return the rows of a query."""

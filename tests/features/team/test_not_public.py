@@ -79,9 +79,7 @@ async def test_files_stay_private_when_their_route_is_removed(office: Office) ->
 @in_office()
 async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> None:
     with (
-        patch.object(
-            PrivatePackages(office.server.stored.state), "add_project", side_effect=DiskFull("full")
-        ),
+        patch.object(PrivatePackages, "add_project", side_effect=DiskFull("full")),
         pytest.raises(DiskFull),
     ):
         await run_import(office.server, folder_with(office, NEW, SOURCE))

@@ -212,26 +212,11 @@ def _statements(script: str) -> Iterator[str]:
 
 
 def salvage(damaged: Path, into: sqlite3.Connection, tables: tuple[str, ...]) -> None:
-    """Copy all readable rows of `tables`; each table ends at its first unreadable page.
-
-    Tables that were added to the file after its creation are made again, and copied too.
-    """
+    """Copy all readable rows; each table ends at its first unreadable page."""
     with contextlib.closing(sqlite3.connect(damaged)) as source:
-        for table in (*tables, *_make_added_tables(source, into)):
+        for table in tables:
             with contextlib.suppress(sqlite3.DatabaseError):
                 _copy(table, source, into)
-
-
-def _make_added_tables(source: sqlite3.Connection, into: sqlite3.Connection) -> list[str]:
-    """Make the tables that only `source` has, as far as it is readable; return their names."""
-    query = "SELECT name, sql FROM sqlite_master WHERE type='table' AND name NOT LIKE 'sqlite%'"
-    made = []
-    with contextlib.suppress(sqlite3.DatabaseError):
-        for name, statement in source.execute(query).fetchall():
-            if not columns(into, name):
-                into.execute(statement)
-                made.append(name)
-    return made
 
 
 def _copy(table: str, source: sqlite3.Connection, into: sqlite3.Connection) -> None:

@@ -15,8 +15,8 @@ Why did a file come from upstream, and not from a peer?
 
 The sources are the shared bucket, peers, the team's node and the URL on the page ("upstream"), in
 this order. So upstream sends whatever the others have left. With the setting `log_level` at
-`debug`, the node logs for each file the bytes from each source and one of four reasons, which
-`dpip status` adds up (`FileTransfer.miss_reason`):
+`debug`, the node logs for each file the bytes from each source and one of four reasons for those
+from upstream (`FileTransfer.miss_reason`). If little was saved, `dpip status` shows the main one.
 
 - "files that are not shared": no peer was asked. The file is private, has no SHA-256 on its page,
   or is from another index than the node's own. See `PeerExchange.open` in

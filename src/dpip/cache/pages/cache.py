@@ -395,7 +395,8 @@ class PageCache:
                 self._expired.add(name)
             raise
         if client is self.client and source is not self.client.source:
-            # The followed indexes have changed meanwhile, and may have closed this name.
+            # The followed indexes have changed while the request was under way. That replaces the
+            # source, and may have closed this name.
             return await self._update(self._look_up(lookup.request, client))
         if isinstance(answer, ProjectNotFound):
             await self._store_refusal(lookup, answer)

@@ -279,7 +279,9 @@ def environment_through_node(
     if warning := control.outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
 
+    # Now that the node runs, its answer counts. `_has_rules` reads the home, for when none does.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
+    upstream = plan["urls"][0]
     has_own_tls = has_own_certificates(command, own)
     known = _indexes_of_node(url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]
@@ -312,7 +314,7 @@ def environment_through_node(
         )
         environ = stack.enter_context(proxy)
         # Variables that are set already, by the user or for the proxy, take precedence.
-        for name, value in _variables_for_locks(command, url, plan["urls"][0], own).items():
+        for name, value in _variables_for_locks(command, url, upstream, own).items():
             environ.setdefault(name, value)
         if Path(command[0]).stem == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.

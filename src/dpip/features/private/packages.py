@@ -92,15 +92,6 @@ def format_time(moment: datetime) -> str:
     return moment.replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
 
 
-_LOG_TABLE = """
-CREATE TABLE IF NOT EXISTS upload_log (
-  filename TEXT NOT NULL, at TEXT NOT NULL, action TEXT NOT NULL, user TEXT NOT NULL,
-  reason TEXT NOT NULL
-);
-CREATE INDEX IF NOT EXISTS upload_log_by_file ON upload_log (filename);
-"""
-
-
 def _log(database: sqlite3.Connection, entry: LogEntry) -> None:
     database.execute("INSERT INTO upload_log VALUES (?,?,?,?,?)", astuple(entry))
 
@@ -131,7 +122,6 @@ class PrivatePackages:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        state.add_tables(_LOG_TABLE)
 
     # Tokens
 

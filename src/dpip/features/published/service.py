@@ -66,13 +66,17 @@ class PublishedService(Service):
             Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, self._router),
         ]
 
-    def start(self, url: str) -> None:
-        """Start the background tasks, and tell IPFS clients that this node is at `url`."""
-        settings, supervisor = self._core.settings, self._core.supervisor
+    def prepare(self, url: str) -> None:
+        """Tell IPFS clients that this node is at `url`."""
+        settings = self._core.settings
         provider = content_routing.own_provider(settings, urlsplit(url).port or settings.port)
         if provider is None:
             log.warning("peers cannot find the address of this node: set public_url")
         self._routing.set_provider(provider)
+
+    def start(self, url: str) -> None:
+        """Start the background tasks."""
+        supervisor = self._core.supervisor
         supervisor.start("IPNS renewal", self._renew_records, every=RENEWAL_INTERVAL)
         supervisor.start("changes of followed indexes", self._apply_changes, every=RELOAD_INTERVAL)
         self.followed.following.start_search()

@@ -108,7 +108,7 @@ class TeamService(Service, Explainer):
     def start(self, url: str) -> None:
         """Start the background tasks."""
         supervisor = self._core.supervisor
-        supervisor.start("guard: members", self.members.save, every=SAVE_INTERVAL)
+        supervisor.start("members of the team", self.members.save, every=SAVE_INTERVAL)
         if self.membership is not None:
             supervisor.start("rules of the team", self.membership.follow)
 

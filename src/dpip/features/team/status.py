@@ -1,6 +1,6 @@
 """What commands say about the team of a home.
 
-The facts are one dictionary, which the member's node makes from `TeamService.status`. The
+The facts are one dictionary, which the member's node makes from `Membership.describe`. The
 commands `status` and `doctor` print all of it with `--json`, and else the lines of `team_lines`.
 """
 

@@ -10,10 +10,6 @@ if TYPE_CHECKING:
 
     from dpip.store.state import State
 
-_SERIAL_TABLE = (
-    "CREATE TABLE IF NOT EXISTS own_rules (digest TEXT NOT NULL, serial INTEGER NOT NULL)"
-)
-
 
 class KeptRules(NamedTuple):
     """The version of a member's rules, and when the team's node last confirmed it (epoch)."""
@@ -72,7 +68,6 @@ class Teams:
 
         It is at least the time in milliseconds, so it also grows past a restored backup.
         """
-        self._state.add_tables(_SERIAL_TABLE)
         with self._state.transaction() as database:
             last = database.execute("SELECT digest, serial FROM own_rules").fetchone() or ("", 0)
             if last[0] == digest:

@@ -109,6 +109,7 @@ class Relay:
             await self._defaults.load()
             request = ToolRequest(http, msgspec.json.decode(context, type=RelayContext))
             if not location:
+                # A command asks for `/upstream/` itself before it starts its proxy.
                 return uncached_json(await self._plan(request.context))
             # Pages are stored when the node is idle, which it is not while it sends a file.
             resources(http).enter_context(self._own_pages.writes.answering())
@@ -200,6 +201,7 @@ class Relay:
         if (address := self._pages.address_in(request)) is not None:
             is_private = self._index.is_private(address.name)
             if is_private and not await self._pages.may_ask(request, address):
+                # The page is not from the index that the tool has asked, so its user is told.
                 return await naming_routed(self._page(request, address), address.name)
             return await self._page(request, address)
         if project := project_in_json_api(request.location):

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 TABLES = (
     "projects", "pages", "listings", "files", "archives", "metadata", "changes",
-    "tombstones", "marks", "provenance", "arrivals",
+    "tombstones", "followed", "marks", "provenance", "arrivals",
 )  # fmt: skip
 
 _DDL = """
@@ -70,6 +70,11 @@ CREATE TABLE IF NOT EXISTS arrivals (
   index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, at REAL NOT NULL,
   PRIMARY KEY (index_url, project, filename)
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS followed (
+  name TEXT PRIMARY KEY, serial INTEGER, checked_at REAL NOT NULL, listed INTEGER NOT NULL,
+  due_at REAL, failures INTEGER NOT NULL, problem TEXT NOT NULL
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS followed_due ON followed (due_at) WHERE due_at IS NOT NULL;
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
 _BY_SENDER = """

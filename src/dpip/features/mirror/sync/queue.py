@@ -8,7 +8,6 @@ from __future__ import annotations
 import sqlite3
 from contextlib import closing
 from dataclasses import dataclass
-from functools import cached_property
 from typing import TYPE_CHECKING
 
 from dpip.features.mirror.sync.due import FollowedProject
@@ -23,15 +22,6 @@ if TYPE_CHECKING:
 
 
 CHUNK = 1000
-QUEUE_TABLE = (
-    """
-    CREATE TABLE IF NOT EXISTS followed (
-      name TEXT PRIMARY KEY, serial INTEGER, checked_at REAL NOT NULL, listed INTEGER NOT NULL,
-      due_at REAL, failures INTEGER NOT NULL, problem TEXT NOT NULL
-    ) WITHOUT ROWID
-    """,
-    "CREATE INDEX IF NOT EXISTS followed_due ON followed (due_at) WHERE due_at IS NOT NULL",
-)
 _ROW = "name, serial, checked_at, listed, due_at, failures, problem"
 
 
@@ -39,21 +29,8 @@ class SyncQueue:
     """The mirrored projects of a catalog. Writes are committed when their future ends."""
 
     def __init__(self, catalog: Catalog) -> None:
-        self._any_catalog = catalog
+        self._catalog = catalog
         self.get_mark, self.set_mark = catalog.get_mark, catalog.set_mark
-
-    @cached_property
-    def _catalog(self) -> Catalog:
-        """The catalog with the table of the queue, which most homes never need."""
-
-        def create(connection: sqlite3.Connection) -> None:
-            for statement in QUEUE_TABLE:
-                connection.execute(statement)
-
-        catalog = self._any_catalog
-        if not catalog.read("SELECT 1 FROM sqlite_master WHERE name='followed_due'"):
-            catalog.write(create).result()
-        return catalog
 
     def all(self) -> Iterator[FollowedProject]:
         """Stream all mirrored projects, sorted by name."""

@@ -157,15 +157,11 @@ class TrustPolicy:
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
 
 
-_BLOCKED_TABLE = "CREATE TABLE IF NOT EXISTS blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID"
-
-
 class BlockedNodes:
     """Nodes that the owner has removed. Thread-safe."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        state.add_tables(_BLOCKED_TABLE)
         self._nodes = frozenset(node for (node,) in state.read("SELECT node FROM blocked_nodes"))
 
     def __contains__(self, node: object) -> bool:
