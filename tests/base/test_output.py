@@ -23,7 +23,7 @@ pytestmark = pytest.mark.process
 
 NOBODY = 65534
 BODY = b"flask==3.1\n"
-WRITE = "import sys; from dpip import output; output.write(sys.argv[1], b'flask==3.1\\n')"
+WRITE = "import sys; from dpip.base import output; output.write(sys.argv[1], b'flask==3.1\\n')"
 
 root_only = pytest.mark.skipif(
     os.name != "posix" or os.geteuid() != 0, reason="only root makes devices, mounts and owners"

@@ -172,7 +172,7 @@ def test_other_code_of_the_same_version_is_outdated(index: FixtureIndex, tmp_pat
     control.start(settings.load(), ["--offline"], {**os.environ, "PYTHONPATH": str(copy.parent)})
     assert "status: ok" in dpip("status").stdout, "another installation of the same code"
     control.stop(home())
-    with (copy / "units.py").open("a") as file:
+    with (copy / "base" / "units.py").open("a") as file:
         file.write("# An edit.\n")
     environ = {**os.environ, "PYTHONPATH": str(copy.parent)}
     old = control.start(settings.load(), ["--offline"], environ)
@@ -181,7 +181,7 @@ def test_other_code_of_the_same_version_is_outdated(index: FixtureIndex, tmp_pat
     assert "hint: run `dpip node restart`" in status
     assert (doctor.returncode, "another build of dpip" in doctor.stdout) == (1, True)
     # As an upgrade does, so that the next node has the code of the commands.
-    shutil.copy(Path(settings.__file__).with_name("units.py"), copy)
+    shutil.copy(Path(settings.__file__).parent / "base" / "units.py", copy / "base")
     assert dpip("block", "lamp", "--why", "it steals").returncode == 0
     new = json.loads(dpip("status", "--json").stdout)
     assert (new["pid"] == old.pid, new["offline"], new["status"]) == (False, True, "ok")
