@@ -46,7 +46,7 @@ SETTING_GROUPS = {
     "Bad releases": ("cooldown*", "osv_feeds", "trusted_root"),
     "Serving other machines": (
         *("host", "port", "public_url", "allowed_hosts", "trusted_proxies", "private_readers"),
-        *("share_upstream", "tls_*"),
+        *("share_upstream", "public_hosts", "tls_*"),
     ),
     "Peers": (
         *("lan", "cluster", "cluster_secret", "name", "first_contact", "peer_*", "*_nodes"),

@@ -24,6 +24,11 @@ THIS_MACHINE = ("127.0.0.0/8", "::1/128")
 ENVIRONMENT_PREFIX = "DPIP_"
 SECRETS = frozenset({"cluster_secret", "team"})
 """Settings that hold a password or a token. URLs may contain one too."""
+PUBLIC_HOSTS = (
+    "pypi", "download.pytorch.org", "download-r2.pytorch.org", "pypi.nvidia.com",
+    "github.com/*/*/releases/download", "codeberg.org/*/*/releases/download",
+    "gitlab.com/*/*/-/releases",
+)  # fmt: skip
 MIN_SECRET_LENGTH = 32
 MAX_PAGE_SIZE = 256 * 2**20
 """Bytes of a page, decompressed. Unlike a file, it is held in memory."""
@@ -88,6 +93,14 @@ def _parse_list(text: str) -> list[str]:
     return [part.strip() for part in text.split(",") if part.strip()]
 
 
+def _parse_hosts(text: str) -> list[str]:
+    from dpip.base.http.public_hosts import PublicHosts  # noqa: PLC0415 - rarely needed
+
+    entries = _parse_list(text)
+    PublicHosts(entries)
+    return entries
+
+
 def _parse_index_url(url: str) -> str:
     if url and not url.lower().startswith(("http://", "https://")):
         # The value is not repeated: there may be a password in it.
@@ -141,6 +154,7 @@ Text = Annotated[str, _kind("text", str)]
 Flag = Annotated[bool, _kind("on or off", _parse_flag)]
 OptionalFlag = Annotated[bool | None, _kind("on or off", _parse_flag)]
 TextList = Annotated[tuple[str, ...], _kind("a list of strings", _parse_list)]
+HostList = Annotated[tuple[str, ...], _kind("a list of hosts", _parse_hosts)]
 Port = Annotated[int, _kind("a port from 0 to 65535", int, ge=0, le=65535)]
 Seconds = Annotated[float, _kind("a duration such as 30s or 5m", parse_seconds, ge=0)]
 Timeout = Annotated[float, _kind("a duration of at most 1d", parse_seconds, ge=0, le=86400)]
@@ -177,7 +191,11 @@ class Settings:
     offline: Flag = False
     """Serve only what is stored; never contact upstream."""
     cache_extra_indexes: Flag = True
-    """Also cache the other indexes that a project or a tool names, for this user only."""
+    """Also cache the other indexes and the URLs that a project or a tool names. Unless they are
+    among `public_hosts`, that is for this user only."""
+    public_hosts: HostList = PUBLIC_HOSTS
+    """Hosts whose files nodes share with each other, if they need no login. An entry may have a
+    path, in which `*` stands for one segment. `pypi` is pip's default index."""
     name: Text = "dpip"
     """Name of the node, shown to its peers."""
     log_level: LogLevel = "info"

@@ -6,7 +6,7 @@ import contextlib
 import hashlib
 import http.client
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -23,6 +23,7 @@ from dpip.client import control
 from dpip.client.certificates import certificate_for, trusted
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.relay_protocol import plan_headers
+from dpip.client.named_files import NamedFiles
 from dpip.client.proxy import NodeAccess, ProxiedIndexes, Proxy
 from dpip.client.tool_settings import ToolSettings
 
@@ -67,9 +68,20 @@ class World:
 
     @contextlib.contextmanager
     def command(
-        self, index: str = INDEX, *, pip_trusts: tuple[str, ...] = (), has_rules: bool = False
+        self,
+        index: str = INDEX,
+        *,
+        pip_trusts: tuple[str, ...] = (),
+        has_rules: bool = False,
+        names: Mapping[str, str] | None = None,
     ) -> Iterator[Command]:
-        """Yield a command that expects the pages and files of an index on both hosts."""
+        """Yield a command that expects the pages and files of an index on both hosts.
+
+        `names` are the URLs in its lock file or its arguments, each with a SHA-256 or "".
+        """
+        named = NamedFiles()
+        for url, sha256 in (names or {}).items():
+            named.add(url, sha256)
         bundle = str(self.network.certificates.bundle)
         common = ConnectionSettings(https_proxy=self.network.address, certificates=(bundle,))
         settings = ToolSettings(common, {"pip": common.trusting(pip_trusts)})
@@ -77,7 +89,9 @@ class World:
         access = NodeAccess(self.node.url, Owner(self.node.home).token())
         extra = {("https", host, 443): ProxiedIndexes([index], []) for host in (COMPANY, STORE)}
         context = ssl.create_default_context(cadata=trusted(bundle, certificate).decode())
-        with Proxy(access, [], certificate, settings, extra, has_rules=has_rules) as proxy:
+        with Proxy(
+            access, [], certificate, settings, extra, has_rules=has_rules, named_files=named
+        ) as proxy:
             yield Command(proxy, context)
 
 
@@ -174,13 +188,19 @@ def test_the_next_command_learns_where_an_index_has_its_files(world: World) -> N
 def test_an_index_cannot_put_its_file_under_the_url_of_another_host(world: World) -> None:
     """It lists a file at its own host, and then with the same hash at that of the company."""
     world.network.hosts[STORE] = stranger = Index([FORGED])
-    with world.command(f"https://{STORE}/simple/") as command:
+    with world.command(
+        f"https://{STORE}/simple/", names={f"https://{COMPANY}{FILE}": ""}
+    ) as command:
         command.get(STORE, PAGE)
         assert command.get(STORE, FILE) == (200, FORGED.content)
         stranger.files, stranger.file_host = "other-host", COMPANY
         assert f"https://{COMPANY}{FILE}".encode() in command.get(STORE, PAGE).body
         with contextlib.suppress(http.client.IncompleteRead):
             assert command.get(COMPANY, FILE).body != FORGED.content
+    with world.command(f"https://{STORE}/simple/") as command:
+        # A tool that has chosen the file from that page expects the hash on it.
+        command.get(STORE, PAGE)
+        assert command.get(COMPANY, FILE) == (200, FORGED.content)
     with world.command() as command:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
 
@@ -197,7 +217,7 @@ def test_an_index_cannot_put_its_file_under_another_url_of_its_own_host(world: W
 
     answers = {own: Response(200, FORGED.content)}
     world.network.hosts[COMPANY] = lambda asked: answers.get(asked.path) or world.company(asked)
-    with world.command(tenant) as command:
+    with world.command(tenant, names={f"https://{COMPANY}{FILE}": ""}) as command:
         list_at(own)
         command.get(COMPANY, "/tenant/simple/lamp/")
         assert command.get(COMPANY, own) == (200, FORGED.content)
@@ -205,6 +225,10 @@ def test_an_index_cannot_put_its_file_under_another_url_of_its_own_host(world: W
         command.get(COMPANY, "/tenant/simple/lamp/")
         with contextlib.suppress(http.client.IncompleteRead):
             assert command.get(COMPANY, FILE).body != FORGED.content
+    with world.command(tenant) as command:
+        # A tool that has chosen the file from that page expects the hash on it.
+        command.get(COMPANY, "/tenant/simple/lamp/")
+        assert command.get(COMPANY, FILE) == (200, FORGED.content)
     with world.command() as command:
         world.network.is_down = True
         assert command.get(COMPANY, FILE).status >= 500

@@ -44,6 +44,8 @@ class Timeouts:
     """Further time for a page that is known to have changed: more than `peer_update`."""
     slow_page: float = 1.0
     """For a host to send a page of which a copy is stored. Then the host is probed."""
+    last_pages: float = 3.0
+    """For the pages of locked files that a node has yet to fetch when it stops."""
     lookup_turn: float = 0.5
     """For a turn to request the page of a locked file. Then it is requested out of turn, because
     the host may be slow or far."""

@@ -32,7 +32,7 @@ from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cache.upstream_index import upstream_of
 from dpip.simple.client import Fetched, IndexClient
-from dpip.simple.filenames import project_from_filename
+from dpip.simple.names import project_from_filename
 from dpip.simple.repository import (
     AccessDenied,
     NoResponse,

@@ -59,6 +59,15 @@ def project_folder(command: Sequence[str], folder: Path) -> Path:
     return Path(os.path.normpath(folder / named[1])) if named else folder
 
 
+def project_texts(folder: Path, name: str) -> list[str]:
+    """Return the text of the nearest file of a name in or above a folder; none without one."""
+    paths = (parent / name for parent in (folder, *folder.parents))
+    if path := next(filter(os.path.isfile, paths), None):
+        with suppress(UsageError):
+            return [ProjectFiles().text(path)]
+    return []
+
+
 def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandFiles:
     """Read the files of a command. The tool reports those that are invalid, so this does not."""
     found = CommandFiles()

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from types import FrameType
 
+    from dpip.client.named_files import NamedFiles
     from dpip.client.project_indexes import NamedIndex
     from dpip.client.proxy import NodeAccess, Origin
     from dpip.client.proxy_report import ProxyReport
@@ -82,6 +83,7 @@ def through_node(
     extra: Sequence[NamedIndex] = (),
     uncached: Collection[str] = (),
     exempt: Collection[str] | None = None,
+    named_files: NamedFiles | None = None,
 ) -> Iterator[dict[str, str]]:
     """Run the proxy, and yield a copy of `environ` in which tools use it.
 
@@ -90,7 +92,7 @@ def through_node(
     notes in `report` the use of the URLs in `uncached`.
     `has_rules`: the home has routes or other rules. `is_package_tool`: the command itself is one.
     Unless `exempt` is None, package tools reach all hosts through the node but those of these
-    URLs.
+    URLs. `named_files` are those that the command names by their URL.
     """
     places = [origin(index) for index in indexes]
     proxied = by_origin(extra, places)
@@ -130,6 +132,7 @@ def through_node(
             checks_user=has_pip_proxy,
             # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
             expects_tools=is_package_tool or has_rules,
+            named_files=named_files,
         )
 
     folder, proxy, remove = in_new_folder(directory, prepare)

@@ -16,7 +16,7 @@ from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import settings_on
 from dpip.base.http.urls import index_root
 from dpip.base.system.places import uv_configuration
-from dpip.client.command_files import option_values, project_folder, read_files
+from dpip.client.command_files import option_values, project_folder, project_texts, read_files
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.resolver.project_files import (
     TABLES,
@@ -140,11 +140,7 @@ def _configured(
     for path in files.scripts:
         with suppress(UsageError):
             yield from _in_script(script_metadata(ProjectFiles().text(path), path.name))
-    locks = (parent / "uv.lock" for parent in (project, *project.parents))
-    if lock := next(filter(os.path.isfile, locks), None):
-        with suppress(UsageError):
-            files.locks.append(ProjectFiles().text(lock))
-    for text in files.locks:
+    for text in (*files.locks, *project_texts(project, "uv.lock")):
         yield from (NamedIndex(url, file_origin=origin) for url, origin in indexes_in(text))
 
 

@@ -59,9 +59,11 @@ from dpip.client.ipc.relay_protocol import (
     WITHHELD_RELEASES,
     RelayContext,
 )
+from dpip.client.named_files import NamedFiles
 from dpip.client.processes import package_tool
 from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.client.proxy_report import ProxyReport
+from dpip.simple.names import normalize, project_from_filename
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -74,8 +76,8 @@ if TYPE_CHECKING:
 Origin = tuple[str, str, int]
 USER = "dpip"
 MAX_CONNECTIONS = 512
-MAX_ASKED = 32
-"""Indexes that are named in each request to the node."""
+MAX_READ_FROM = 32
+"""Indexes of one project that are named in a request to the node."""
 CONNECT_TIMEOUT = 30.0
 ACCEPT_PAUSE = 0.05
 """Seconds after a connection could not be accepted, as for lack of file descriptors."""
@@ -122,7 +124,7 @@ class Proxy:
     `certificate` is a file with a certificate for them and its key. `has_rules` says that tools
     must not reach these hosts without the node. `checks_user` is for a password that other users
     may see: on Linux, they are refused all the same. With `expects_tools`, a client counts as a
-    package tool if there is no way to tell.
+    package tool if there is no way to tell. The node is told the hashes of `named_files`.
     """
 
     def __init__(
@@ -138,13 +140,16 @@ class Proxy:
         other_hosts: OtherHosts | None = None,
         checks_user: bool = False,
         expects_tools: bool = True,
+        named_files: NamedFiles | None = None,
     ) -> None:
         self.node = node
         self.certificate = certificate
         self.extra = extra or {}
         self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
-        self.asked: set[str] = set()
-        """The indexes from which tools have got pages."""
+        self.named_files = named_files or NamedFiles()
+        self._read_from: dict[str, frozenset[str]] = {}
+        """By project, the indexes from which tools have got its page."""
+        self._noting = threading.Lock()
         self.settings = settings
         self.report = report or ProxyReport()
         self._has_rules = self.report.has_rules = has_rules
@@ -215,13 +220,27 @@ class Proxy:
         return self._expects_tools and not agent
 
     def note_page(self, url: str) -> None:
-        """Note that a tool uses the index which has sent it the page at `url`."""
+        """Note that a tool has got the page at `url`, and may now request the files on it."""
         # From https://host/simple/flask/ to https://host/simple. A script may name an index that
-        # dpip has not found, and the node takes claims about files only from those in use.
-        parent = url.partition("?")[0].removesuffix("/").rpartition("/")[0]
-        index = index_root(parent)
-        if index and len(self.asked) < MAX_ASKED:
-            self.asked.add(index)
+        # dpip has not found.
+        parent, _, name = url.partition("?")[0].removesuffix("/").rpartition("/")
+        project, index = normalize(unquote(name)), index_root(parent)
+        with self._noting:
+            known = self._read_from.get(project, frozenset())
+            if index and len(known) < MAX_READ_FROM:
+                self._read_from[project] = known | {index}
+
+    def expected(self, url: str) -> tuple[tuple[str, ...], str]:
+        """Return who says which file a URL has: `read_from` and `sha256` of a `RelayContext`."""
+        filename = unquote(url.partition("?")[0].rpartition("/")[2]).removesuffix(".metadata")
+        project = project_from_filename(filename)
+        if project is None:
+            return (), ""
+        sha256 = self.named_files.get(url)
+        if sha256 == "":
+            # The command names this very URL, without a hash. A page cannot speak for it.
+            return (), ""
+        return tuple(self._read_from.get(project, ())), sha256 or ""
 
     def connect_to_node(self) -> socket.socket | None:
         """Return a connection that has proved to lead to the node; None to go on without it."""
@@ -584,20 +603,20 @@ def _for_node(
     if place != origin(node.url):
         # As in /upstream/index.example/simple/flask/. What the node needs to ask that host as the
         # tool would have done travels in headers.
+        read_from, sha256 = proxy.expected(_url(place) + path)
         path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
-        # `copy` is atomic, and other threads may add indexes.
-        timeout, asked = proxy.settings.timeout, tuple(proxy.asked.copy())
         context = RelayContext(
             place[0],
             settings,
             tuple(urls),
             explicit,
             node.started,
-            timeout,
-            asked,
+            proxy.settings.timeout,
+            read_from,
             node.is_own_command,
+            sha256,
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):

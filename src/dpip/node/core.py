@@ -7,6 +7,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
@@ -54,7 +55,9 @@ class NodeCore:
 
         # Where packages come from, and who may have them
         self.index = index = Index(settings, stored)
-        self.defaults = DefaultIndexes(index, catalog, is_chosen=bool(settings.index_url))
+        self.defaults = DefaultIndexes(
+            index, catalog, PublicHosts(settings.public_hosts), is_chosen=bool(settings.index_url)
+        )
         self.access = PackageAccess(settings, stored, index, owner=self.owner)
         self.changes = StateChanges(stored, index)
         self.pages = Pages(settings, stored, index)

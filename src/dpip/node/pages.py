@@ -152,6 +152,7 @@ class Pages:
 
     async def aclose(self) -> None:
         """Cancel running requests, and store the pages that have arrived."""
+        await self.writes.finish_fetches(self._settings.timeouts.last_pages)
         for cache in (*self._of_sources.values(), *self._of_indexes.values()):
             await cache.close()
         await self.writes.finish_all()

@@ -34,6 +34,10 @@ class ReleaseRules:
         """Return whether any rule is about a project, so that its host must not answer unread."""
         return False
 
+    def need_page(self, name: str) -> bool:
+        """Return whether a file of a project can be judged only with its page, as by its age."""
+        return False
+
     async def withheld_files(self, name: str) -> list[str]:
         """Return the names of the withheld files on the stored page of a project."""
         return []

@@ -18,7 +18,7 @@ Ask the index at `index_url` for a project, in whichever format it has, and writ
 The names in `__all__` are enough to read an index. The whole interface is these twelve modules, and
 an import contract keeps the rest of dpip to them:
 
-    names              normalized project names
+    names              normalized project names, also from the name of a file
     filenames          what the name of a wheel or an sdist says, and whether it is safe
     model              `Project` and `File`: what a page says
     codecs             pages as JSON and as HTML

@@ -39,16 +39,6 @@ def release_of(filename: str) -> Release | None:
     return name, version
 
 
-def project_from_filename(filename: str) -> str | None:
-    """Return the normalized project name of a wheel or sdist file name, None for other files."""
-    if filename.endswith(".whl"):
-        return normalize(filename.partition("-")[0])
-    for suffix in (".tar.gz", ".zip"):
-        if filename.endswith(suffix) and "-" in filename:
-            return normalize(filename.removesuffix(suffix).rpartition("-")[0])
-    return None
-
-
 def is_distribution_of(filename: str, project: str) -> bool:
     """Return whether installers may take a file for a wheel or sdist of a normalized project."""
     is_archive = is_safe_filename(filename) and filename.endswith((".whl", *SDIST_SUFFIXES))

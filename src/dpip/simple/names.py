@@ -10,3 +10,13 @@ _SEPARATORS = re.compile(r"[-_.]+")
 def normalize(name: str) -> str:
     """Return the normalized form of a project name (PEP 503)."""
     return _SEPARATORS.sub("-", name).lower()
+
+
+def project_from_filename(filename: str) -> str | None:
+    """Return the normalized project name of a wheel or sdist file name, None for other files."""
+    if filename.endswith(".whl"):
+        return normalize(filename.partition("-")[0])
+    for suffix in (".tar.gz", ".zip"):
+        if filename.endswith(suffix) and "-" in filename:
+            return normalize(filename.removesuffix(suffix).rpartition("-")[0])
+    return None

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from dpip.base.system.files import sync_folder
 from dpip.home import Home, disk_errors
 from dpip.ipfs.archive import is_sha256
-from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.file_records import PUBLIC_URLS
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -116,7 +116,8 @@ class Audience:
     async def before_storing(self, file: FileRecord, sha256: str) -> None:
         """Mark a verified file, or remove its mark. Raises DiskFull and HomeNotWritable."""
         if self._is_shared(file):
-            if self._on_shared is not None:
+            # Whatever its name is here, a file at a public URL is not that of a private project.
+            if self._on_shared is not None and file.index_url != PUBLIC_URLS:
                 await self._on_shared(file, sha256)
             self._owner_files.discard(sha256)
         else:
@@ -124,7 +125,7 @@ class Audience:
             await asyncio.to_thread(self._owner_files.sync)
 
     def _is_shared(self, file: FileRecord) -> bool:
-        return file.index_url == OWN_INDEX or self._is_public(file.index_url)
+        return file.is_shareable or self._is_public(file.index_url)
 
     def _mark(self, sha256: str) -> None:
         # What is stored already keeps its audience.

@@ -8,8 +8,8 @@ import logging
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import File, Project
+from dpip.simple.names import project_from_filename
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.soundness import hash_archive
 

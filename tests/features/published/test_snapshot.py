@@ -41,7 +41,7 @@ from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.ipfs.unixfs.tree import Importer
 from dpip.ipfs.unixfs.tree import write as write_tree
-from dpip.simple.filenames import project_from_filename
+from dpip.simple.names import project_from_filename
 from dpip.simple.routing import Routes
 from dpip.store.content_store import NotInStore, opened
 from dpip.store.databases import Databases

@@ -32,7 +32,7 @@ async def ways_out(office: Office, node: CompleteNode, archive: Archive) -> set[
     stranger = Member(office, node, await office.listen(node.application))
     if (await stranger.download(archive))[0] == 200:
         found.add("client")
-    peers = PeerAccess(stored, node.index, node.features.guard.guard.check)
+    peers = PeerAccess(node.core, node.features.guard.rules)
     if await peers.shares_file(archive.sha256, archive.filename):
         found.add("peer")
     root = stored.contents.add(archive.sha256).root

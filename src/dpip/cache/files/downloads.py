@@ -22,12 +22,12 @@ from cachetools import LRUCache
 from dpip.base.errors import DpipError
 from dpip.cache.files.file_transfer import FileTransfer
 from dpip.cache.files.partial_download import Editions, PartialDownload, delete_part
-from dpip.cache.files.sources import FileRequest, StoredCopy
+from dpip.cache.files.sources import ORIGIN, FileRequest, StoredCopy
 from dpip.cache.files.traffic import Traffic
 from dpip.home import disk_errors
 from dpip.simple.client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.soundness import is_sound, wrong_hash
 
@@ -249,9 +249,9 @@ class Downloader:
             try:
                 found = await transfer.run()
                 if not isinstance(found, StoredCopy):
-                    return await self._store(record, found.sha256, found.cid, transfer.source)
+                    return await self._store(record, found.sha256, found.cid, transfer)
                 # Another home has put the file into the shared bucket, so nothing was transferred.
-                await self._record(record, found.archive, found.cid, transfer.source)
+                await self._record(record, found.archive, found.cid, transfer)
             except UpstreamInvalid as error:
                 # Decided first, because `_drop_part` forgets that the download was resumed.
                 again = attempt < MAX_ATTEMPTS and self._may_retry(record, download, error)
@@ -307,7 +307,9 @@ class Downloader:
             f"{previous.message}. Repeated failures: next attempt in {seconds:.0f} s"
         )
 
-    async def _store(self, record: FileRecord, sha256: str, cid: str, origin: str) -> StoredArchive:
+    async def _store(
+        self, record: FileRecord, sha256: str, cid: str, transfer: FileTransfer
+    ) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
         part = self._part(record)
         if record.sha256 is not None and sha256 != record.sha256:
@@ -338,7 +340,7 @@ class Downloader:
             await self._audience.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(record, sha256)
-        await self._record(record, whole, cid, origin)
+        await self._record(record, whole, cid, transfer)
         return whole
 
     async def _put(self, record: FileRecord, sha256: str) -> StoredArchive:
@@ -353,15 +355,27 @@ class Downloader:
         finally:
             timer.cancel()
 
-    async def _record(self, record: FileRecord, file: StoredArchive, cid: str, origin: str) -> None:
+    async def _record(
+        self, record: FileRecord, file: StoredArchive, cid: str, transfer: FileTransfer
+    ) -> None:
+        origin = transfer.source
         stored = ArchiveRecord(
             file.sha256, record.filename, file.size, cid=cid, origin=origin, stored_at=self._now()
         )
-        await asyncio.wrap_future(self._catalog.put_archive(stored, record))
+        # A page says which file a URL has. Without one, only a lock file does, which any repository
+        # may bring along. So that counts for later requests only if the URL has sent every byte.
+        is_from_url = record.index_url not in BY_URL or {origin, *+transfer.sizes} == {ORIGIN}
+        await asyncio.wrap_future(
+            self._catalog.put_archive(stored, record, is_from_url=is_from_url)
+        )
 
 
 def _download_id(record: FileRecord) -> str:
     """Return what identifies a download. Any index can claim any hash, so indexes share none."""
     if record.index_url == OWN_INDEX:
         return record.key
-    return f"{record.key}-{hashlib.sha256(record.index_url.encode()).hexdigest()[:16]}"
+    claimant = record.index_url
+    if record.index_url in BY_URL:
+        # Likewise, any lock file can claim any hash for a URL.
+        claimant += record.url
+    return f"{record.key}-{hashlib.sha256(claimant.encode()).hexdigest()[:16]}"

@@ -486,9 +486,9 @@ class Files:
         return found
 
     def _fetch(self, record: FileRecord) -> PartialDownload:
-        # Other indexes may be private, so peers and the bucket do not hear of their files.
-        origin, is_own = fetcher_for(self._upstream, record), record.index_url == OWN_INDEX
-        return self._downloader.fetch(record, origin=origin, shareable=is_own)
+        # Other hosts may be private, so peers and the bucket do not hear of their files.
+        origin = fetcher_for(self._upstream, record)
+        return self._downloader.fetch(record, origin=origin, shareable=record.is_shareable)
 
     def _find(self, key: str, filename: str) -> FileRecord | None:
         # The relay has chosen this record among all that list the file, and its page may not be

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from dpip.simple.client import FileStream, Range
     from dpip.store.catalog.file_records import FileRecord
 
+ORIGIN = "upstream"
+"""The name of the reader for the URL of a file."""
 MAX_INTERRUPTIONS = 5
 """Consecutive interruptions without progress after which a download fails."""
 MAX_FAILED_STARTS = 2
@@ -186,7 +188,7 @@ class OriginSource:
 class _OriginReader(BlobReader):
     """Resumes with a Range request. If the server ignores that, the start is skipped."""
 
-    name = "upstream"
+    name = ORIGIN
 
     def __init__(self, source: OriginSource, request: FileRequest) -> None:
         self._source = source

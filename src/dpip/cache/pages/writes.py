@@ -2,9 +2,10 @@
 
 A tool does not wait for such a page to be stored, but later requests about that project do.
 
-An install from a lock file requests no pages. The node fetches them all the same, for the hashes of
-the files, and storing them takes longer than the whole install. So all but the smallest are
-postponed until tools pause. A kill meanwhile loses only pages that no tool has asked for.
+An install from a lock file requests no pages. The node fetches them all the same: they show a
+quarantine, and other tools need them offline. That takes longer than the whole install, so it waits
+until tools pause (`fetch_later`). If a file cannot be found without its page, only the storing is
+postponed. A kill meanwhile loses only pages that no tool has asked for.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from dpip.base.errors import DpipError
 from dpip.simple.client import QUICK
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
+    from collections.abc import Awaitable, Callable, Hashable, Iterator
 
 log = logging.getLogger(__name__)
 PAUSE = 0.2
@@ -29,6 +30,8 @@ SMALL = 2**14
 """Bytes of a page that is never postponed: searching it for a file costs as much as storing it."""
 MAX_POSTPONED = 32 * 2**20
 """Bytes of all postponed pages."""
+FETCHES_AT_ONCE = 4
+"""Pages that are fetched at a time although no tool waits for them."""
 LARGE_AT_ONCE = 2
 """Large pages that are decoded and written at a time. More would only take more memory."""
 
@@ -43,19 +46,57 @@ class PageWrites:
         self._postponed = 0
         self._requests = 0
         self._pause: asyncio.TimerHandle | None = None
+        self._is_paused = asyncio.Event()
+        self._is_paused.set()
+        self._fetches: dict[Hashable, asyncio.Task[None]] = {}
+        self._fetching = asyncio.Semaphore(FETCHES_AT_ONCE)
 
     @contextlib.contextmanager
     def answering(self) -> Iterator[None]:
         """Note that a tool is waiting for a response."""
         self._requests += 1
+        self._is_paused.clear()
         if self._pause is not None:
             self._pause.cancel()
         try:
             yield
         finally:
             self._requests -= 1
-            if self._postponed and not self._requests:
-                self._pause = asyncio.get_running_loop().call_later(PAUSE, self._start_all)
+            if not self._requests:
+                self._pause = asyncio.get_running_loop().call_later(PAUSE, self._on_pause)
+
+    def _on_pause(self) -> None:
+        self._is_paused.set()
+        self._start_all()
+
+    def fetch_later(self, key: Hashable, fetch: Callable[[], Awaitable[object]]) -> None:
+        """Fetch a page once tools pause, unless one with the same key is waiting already."""
+
+        async def run() -> None:
+            try:
+                async with self._fetching:
+                    # A busy server never pauses.
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout_at(deadline):
+                            await self._is_paused.wait()
+                    await fetch()
+            except DpipError as error:
+                log.debug("cannot fetch a page after its file: %s", error.message)
+            finally:
+                del self._fetches[key]
+
+        deadline = asyncio.get_running_loop().time() + MAX_DELAY
+        if key not in self._fetches:
+            self._fetches[key] = asyncio.create_task(run())
+
+    async def finish_fetches(self, seconds: float) -> None:
+        """Do what `fetch_later` has put off, and cancel what has not ended after some seconds."""
+        self._is_paused.set()
+        if tasks := tuple(self._fetches.values()):
+            await asyncio.wait(tasks, timeout=seconds)
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
 
     def add(
         self, name: str, write: Callable[[], Awaitable[None]], size: int, *, postpone: bool

@@ -33,8 +33,9 @@ from dpip.cli import command_table
 from dpip.home import Home
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
+    from dpip.client.named_files import NamedFiles
     from dpip.client.node_link import NodeLink
     from dpip.client.project_indexes import NamedIndex
     from dpip.client.proxy import NodeAccess
@@ -259,6 +260,7 @@ def environment_through_node(
     from dpip.client import control
     from dpip.client.environment import as_activated, through_node, with_file_hosts
     from dpip.client.ipc.relay_protocol import plan_headers
+    from dpip.client.named_files import named_files
     from dpip.client.processes import package_tool
     from dpip.client.project_indexes import extra_indexes, find_links
     from dpip.client.tool_settings import has_own_certificates, tool_settings
@@ -293,6 +295,7 @@ def environment_through_node(
     # the rules to apply there too, the proxy takes all hosts but those that are known to be direct.
     takes_all_hosts = has_routes or (has_rules and loaded.cache_extra_indexes)
 
+    files = named_files(command, Path.cwd(), own)
     run = ToolRun(command, loaded, link, has_routes, has_rules, direct)
     access = _access_for(command, link)
     with contextlib.ExitStack() as stack:
@@ -300,7 +303,7 @@ def environment_through_node(
             stack.enter_context(step(run))
         proxy = through_node(
             access,
-            plan["origins"],
+            [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)],
             Home(loaded.home.absolute()).tools,
             own,
             settings=connections,
@@ -311,6 +314,7 @@ def environment_through_node(
             extra=with_file_hosts(relayed, plan["file_origins"]),
             uncached=[*direct, *find_links(command, Path.cwd(), own)],
             exempt=direct if takes_all_hosts else None,
+            named_files=files,
         )
         environ = stack.enter_context(proxy)
         # Variables that are set already, by the user or for the proxy, take precedence.
@@ -384,6 +388,19 @@ def _is_relayed(
     # poetry's auth.toml. The cache alone is not worth a failed install.
     needs_tools_certificates = has_own_tls and index.url.startswith("https:")
     return not needs_tools_certificates
+
+
+def _hosts_of_files(
+    files: NamedFiles, loaded: Settings, direct: Collection[str], *, has_own_tls: bool
+) -> list[str]:
+    """Return the hosts of the files that a command names, as far as the node answers for them."""
+    from dpip.base.http.urls import origin
+
+    if not loaded.cache_extra_indexes:
+        return []
+    # As in `_is_relayed`, the cache alone is not worth a failed install.
+    usable = [url for url in files.origins if not (has_own_tls and url.startswith("https:"))]
+    return [url for url in usable if origin(url) not in map(origin, direct)]
 
 
 def _variables_for_locks(

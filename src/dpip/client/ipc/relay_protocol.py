@@ -34,8 +34,11 @@ class RelayContext(NamedTuple):
     `indexes` are those that the command is known to use on this host, for pages or for files;
     `explicit` those that the user has chosen for certain packages. `started` is when a single
     install began, in seconds since the epoch: a page confirmed since then is current. `timeout`
-    is for how many seconds the user has told the tool to wait for data, or 0. `asked` are the
-    indexes from which the command has got pages.
+    is for how many seconds the user has told the tool to wait for data, or 0.
+
+    For the request of a file, `read_from` are the indexes from which the command has got the page
+    of its project. `sha256` is the hash that the command itself gives for the URL, as in its lock
+    file, or an empty text.
 
     `is_own_command`: the client is `dpip resolve`, `pack` or `prefetch`. Unlike other tools that
     write lock files, they get names with another source from any index that they ask, because they
@@ -48,8 +51,9 @@ class RelayContext(NamedTuple):
     explicit: tuple[str, ...] = ()
     started: float | None = None
     timeout: float = 0.0
-    asked: tuple[str, ...] = ()
+    read_from: tuple[str, ...] = ()
     is_own_command: bool = False
+    sha256: str = ""
 
 
 def plan_headers(indexes: Iterable[str]) -> dict[str, str]:

@@ -56,13 +56,13 @@ class Guards:
 
     def all(self, name: str | None = None) -> list[Guard]:
         """Return the main guard, and those of the other indexes, or of those with a project."""
-        return [self.main, *map(self.of, self.main.catalog.indexes(name))]
+        return [self.main, *map(self.of, self.main.catalog.indexes_with_files(name))]
 
     def is_only_on_extra_index(self, name: str) -> bool:
         """Return whether an extra index has a project that is not known to be public."""
         if not name or name in PROJECTS or self.main.known_files(name):
             return False
-        return bool(self.main.catalog.indexes(name))
+        return bool(self.main.catalog.indexes_with_files(name))
 
     def check_filename(self, filename: str) -> None:
         """Raise PackageBlocked if a file of this name is blocked, whichever host has it."""

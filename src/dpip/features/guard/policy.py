@@ -37,7 +37,7 @@ from dpip.features.guard.rules import (
 from dpip.features.guard.store import RulingLog, team_rules, team_serial
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.news.trust import key_hash
-from dpip.simple.filenames import project_from_filename
+from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.catalog.tombstones import QUARANTINED, Reason, has_vanished
 

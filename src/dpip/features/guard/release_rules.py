@@ -48,6 +48,11 @@ class GuardRules(ReleaseRules):
         """Return whether a cooldown, a block or a feed may withhold a file of a project."""
         return bool(self._guards.of(index_url).rules(name))
 
+    def need_page(self, name: str) -> bool:
+        """Return whether there is a cooldown. Its exceptions depend on the index of the page."""
+        del name
+        return bool(self._policy.longest_cooldown)
+
     async def withheld_files(self, name: str) -> list[str]:
         """Return the names of the withheld files; "" stands for all of a blocked project."""
         notices = await asyncio.to_thread(self._guards.main.decisions, name)

@@ -224,7 +224,7 @@ class BlockedContent:
             rules = self._guard.rules(name)
             rows = self._guard.known_files(name)
             # The store is shared, so files of this name from other indexes have blocks in it too.
-            for url in catalog.indexes(name):
+            for url in catalog.indexes_with_files(name):
                 others = catalog.for_index(url).known_files(name)
                 rows += [
                     (file.sha256, file.sha256, file.filename) for file in others if file.sha256

@@ -10,34 +10,29 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import read_wheel_metadata
 from dpip.ipfs.errors import IpfsError
+from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.content_store import rebuild_archive
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
     from dpip.features.peers.transfer.server import KnowsKey
     from dpip.ipfs import CID
     from dpip.ipfs.archive import StoredArchive
-    from dpip.node.index import Index
+    from dpip.node.core import NodeCore
+    from dpip.node.rules import ReleaseRules
     from dpip.store.catalog.file_records import FileRecord
-    from dpip.store.stores import Stores
 
 
 class PeerAccess:
     """The `SharingRules` and the `SharedArchives` of a node.
 
-    `check` raises for a blocked file, by key and name.
+    Two kinds of file are shared: those on upstream's pages, and those at public URLs.
     """
 
-    def __init__(
-        self,
-        stored: Stores,
-        index: Index,
-        check: Callable[[str, str], Awaitable[object]],
-    ) -> None:
-        self._stored = stored
-        self._index = index
-        self._check = check
+    def __init__(self, core: NodeCore, rules: ReleaseRules) -> None:
+        self._stored = core.stored
+        self._index = core.index
+        self._defaults = core.defaults
+        self._rules = rules
 
     def is_public(self, record: FileRecord) -> bool:
         """Return whether peers may know of a file."""
@@ -49,14 +44,29 @@ class PeerAccess:
         return not self._index.is_private(project) and not self._index.is_restricted()
 
     async def shares_file(self, key: str, filename: str) -> bool:
-        """Return whether a peer may have a file."""
+        """Return whether a peer may have a stored or listed file."""
         try:
-            record = self._stored.catalog.file(key, filename)
-            if record is None or record.key != record.sha256:
+            for url in (OWN_INDEX, PUBLIC_URLS):
+                record = self._stored.catalog.for_index(url).file(key, filename)
+                if record is not None and await self.shares(record):
+                    return True
+        except DpipError:
+            return False
+        return False
+
+    async def shares(self, record: FileRecord) -> bool:
+        """Return whether a peer may have the file of a record, which may be arriving."""
+        try:
+            if record.key != record.sha256 or not self.is_public(record):
                 return False
-            if not self.is_public(record) or self._index.is_restricted():
+            if record.index_url == PUBLIC_URLS:
+                # The host may have been taken off the list since.
+                await self._defaults.load()
+                if not self._defaults.is_public_url(record.url):
+                    return False
+            elif self._index.is_restricted():
                 return False
-            await self._check(key, filename)
+            await self._rules.check_file(record.key, record.filename)
         except DpipError:
             return False
         return True

@@ -81,7 +81,7 @@ class PeersService(Service, Explainer):
         self._forget_untrusted().exception()
         self.network = PeerNetwork(graph, settings.timeouts)
         self._recipes = Recipes(stored.leaves, core.access.public_blocks.has)
-        shared = PeerAccess(stored, core.index, rules.check_file)
+        shared = PeerAccess(core, rules)
         self.exchange = PeerExchange(
             self.network,
             shared,

@@ -45,7 +45,7 @@ from dpip.resolver.stored import (
     static_metadata,
 )
 from dpip.simple.archive_metadata import read_source
-from dpip.simple.filenames import project_from_filename
+from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import UNVERIFIED
 from dpip.store.content_store import ipfs_errors, opened

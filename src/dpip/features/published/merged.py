@@ -38,8 +38,8 @@ from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.protocols import FilteringFetcher
 from dpip.features.published.subscribed import SCHEME, NoHead
 from dpip.simple.client import Fetched
-from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import Project, versions_of
+from dpip.simple.names import project_from_filename
 from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE

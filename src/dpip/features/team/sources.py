@@ -25,7 +25,6 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.catalog.senders import TEAM_SENDER
 
 if TYPE_CHECKING:
@@ -102,8 +101,7 @@ class TeamSource:
     def open(self, request: FileRequest) -> BlobReader | None:
         """Return a reader for a public file whose hash is known, if the node is connected."""
         record, client = request.record, self._index.client
-        is_public = request.shareable and record.index_url == OWN_INDEX
-        if not (is_public and record.sha256 and client.is_connected):
+        if not (request.shareable and record.sha256 and client.is_connected):
             return None
         if self._is_private(record.project):
             return None

@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.handlers.requests import client_address
 from dpip.node.access.access_control import CROSS_SITE
-from dpip.simple.filenames import project_from_filename
-from dpip.simple.names import normalize
+from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
 
 if TYPE_CHECKING:

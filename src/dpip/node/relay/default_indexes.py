@@ -10,9 +10,9 @@ from urllib.parse import unquote, urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import PipMissing, public_index
-from dpip.base.http.urls import index_root, location_of
-from dpip.simple.filenames import project_from_filename
-from dpip.simple.names import normalize
+from dpip.base.http.public_hosts import PublicHosts, is_plain_url
+from dpip.base.http.urls import index_root, location_of, origin
+from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server import METADATA_SUFFIX
@@ -40,8 +40,11 @@ def project_in_json_api(location: str) -> str | None:
 class DefaultIndexes:
     """Says which locations belong to upstream or the public index. A location is "host/path"."""
 
-    def __init__(self, index: Index, catalog: Catalog, *, is_chosen: bool) -> None:
+    def __init__(
+        self, index: Index, catalog: Catalog, public_hosts: PublicHosts, *, is_chosen: bool
+    ) -> None:
         """`is_chosen`: the user has named upstream in dpip's settings, not only in pip's."""
+        self.public_hosts = public_hosts
         self._is_chosen = is_chosen
         self._index = index
         self._catalog = catalog
@@ -133,6 +136,14 @@ class DefaultIndexes:
         """Return whether a location is on a host of the public index."""
         public, host = self.public, location.partition("/")[0]
         return public is not None and host in {urlsplit(public.url).netloc, public.files}
+
+    def is_public_url(self, url: str) -> bool:
+        """Return whether the setting `public_hosts` covers a URL. Call `load` before."""
+        if self.public_hosts.lists(url):
+            return True
+        if not (self.public_hosts.has_public_index and self.public and is_plain_url(url)):
+            return False
+        return origin(url) in {origin(self.public.url), origin(f"https://{self.public.files}")}
 
     def canonical(self, location: str, urls: dict[str, str]) -> dict[str, str]:
         """Return the URLs of files by name for a page at `location`, as far as its host has them.

@@ -1,17 +1,19 @@
 """Whether what a stored page says about a file counts for the request of a tool. Pure.
 
-A page claims that the file at some URL has some hash. The store is by hash, so whoever is believed
-decides which bytes the tool gets for that URL. But any index can list any URL with the hash of its
-own file, and anybody can answer for a host whose certificate is not checked. So:
+The store is by hash, so whoever says which hash a URL has decides which bytes the tool gets for it.
+But any index can list any URL with the hash of its own file, even on its own host: registries and
+buckets have many tenants. And anybody can answer for a host whose certificate is not checked. So:
 
 1. What came without a check of the certificate never serves a request that wants one.
-2. A stored file is sent for a URL that it has come from. Any other claim must be confirmed once, by
-   a download from the URL, even on the index's own host: registries and buckets have many tenants.
-   Only a command that uses the index tries that, because a wrong hash would fail it.
-3. During an outage nothing can be confirmed. Then a command believes the indexes that it uses about
-   their own hosts. It also believes upstream and the public index about the hosts of their files,
-   unless it has a login or another index there.
-4. Without a hash, the file may be replaced at any time, so the host is asked if it can be.
+2. If the command has read the page, the hash on it is enough. The tool has chosen the file from
+   that page, so its index could have sent it anything anyway.
+3. Otherwise a stored file is sent for a URL that it has come from. For others, the host is asked.
+4. During an outage no host can be asked. Then a command trusts the indexes that it uses about their
+   own hosts. It also trusts upstream and the public index about the hosts of their files, unless it
+   has a login or another index there.
+5. Without a hash, the file may be replaced at any time, so the host is asked if it can be.
+
+A hash that the command itself gives, as in a lock file, needs no page at all: see `files.py`.
 """
 
 from __future__ import annotations
@@ -59,8 +61,8 @@ class WantedFile:
     has_login: bool
     indexes: tuple[str, ...]
     """The extra indexes that the command is configured with."""
-    asked: tuple[str, ...]
-    """The indexes from which the command has got pages, also those that only a script names."""
+    read_from: tuple[str, ...]
+    """The indexes from which the command has got the page of the file's project."""
     is_at_default_host: bool
     """Whether upstream or the public index is known to have its files on the host."""
     may_revalidate: bool
@@ -74,7 +76,10 @@ def decide(claim: PageClaim, wanted: WantedFile) -> FileDecision:
     if claim.is_verified and not wanted.is_verified and not claim.has_hash:
         # Nothing would check this download, and verified requests would get it later.
         return FileDecision.IGNORE
-    is_used = claim.is_default or claim.index_url in (*wanted.indexes, *wanted.asked)
+    is_read = claim.index_url in wanted.read_from
+    if is_read and claim.has_hash:
+        return FileDecision.USE
+    is_used = claim.is_default or is_read or claim.index_url in wanted.indexes
     # For the users of an index, a query is a signature that changes. But it may also select a file.
     if not is_used and not (claim.was_downloaded and _query(claim.url) == _query(wanted.url)):
         return FileDecision.IGNORE

@@ -1,11 +1,15 @@
 """The files that tools request from their hosts.
 
-A file that a stored page lists at the requested URL comes from the store, else from peers or the
-host, and is verified. `file_claims.py` decides which page is trusted for a file. HEAD and small
-ranges start no download (`simple/server/file_responses.py`).
+A file is its hash. Once that is known, the file comes from the store; else, if it is public, from
+peers or the team's node; else from its host. The hash is known in one of two ways:
+
+1. The command gives it, in a lock file or in the fragment of a URL. Then no page is needed, and the
+   file is found even if its host has deleted it. The page is fetched afterwards.
+2. A stored page lists the file at the requested URL. `file_claims.py` decides whether that counts.
 
 Any other file is left to its host. So is one that the host refuses, so that the tool sees the real
-response. A tool's login never fetches a file for the node's own index, which others can read.
+response. A tool's login never fetches a file that others can read. HEAD and small ranges start no
+download (`simple/server/file_responses.py`).
 """
 
 from __future__ import annotations
@@ -19,18 +23,21 @@ from urllib.parse import unquote
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of, origin
 from dpip.cache.files.hits import counting_hits
+from dpip.ipfs.archive import is_sha256
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages
 from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
+from dpip.node.relay.files_by_hash import FilesByHash
 from dpip.node.relay.pages import PageAddress
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
     ForbiddenAddress,
     NotStored,
+    UpstreamInvalid,
     UpstreamUnavailable,
 )
 from dpip.simple.server import METADATA_SUFFIX, FileServer, RequestedFile
-from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, to_records
+from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS, UNVERIFIED, to_records
 from dpip.store.catalog.page_values import offered
 
 if TYPE_CHECKING:
@@ -79,13 +86,20 @@ class RelayedFiles:
         self._defaults = defaults
         self._connections = connections
         self._relayed_pages = relayed_pages
+        self._by_hash = FilesByHash(defaults, connections)
         self._files = {OWN_INDEX: files}
         self._traffic = traffic
         self._offline = index.upstream.is_offline
 
     async def answer(self, request: ToolRequest, name: str) -> Response:
         """Return a file of a project. Raises NotForPackages to leave it to the host."""
+        sha256 = self._hash_of_command(request, name)
+        if sha256 and not self._needs_page(request, name, sha256):
+            self._look_up_later(request, name)
+            return await self._serve_by_hash(request, name, sha256)
         listed = await self._find(request, name)
+        if sha256 and not self._is_same_file(request, listed, sha256):
+            return await self._serve_by_hash(request, name, sha256)
         if listed is None:
             # A tool that is offline itself gets 504 from its proxy, as from any cache.
             if self._offline and not request.wants_stored:
@@ -98,7 +112,7 @@ class RelayedFiles:
         is_metadata = request.filename.endswith(METADATA_SUFFIX)
         if is_metadata and not self._may_offer_metadata(request, found):
             raise NotForPackages("the index offers no metadata file")
-        if is_metadata or decision is FileDecision.USE:
+        if is_metadata or sha256 or decision is FileDecision.USE:
             return await self._serve_file(request, found)
         if decision is not FileDecision.REVALIDATE:
             # A stored file with this hash proves nothing about this host, which must send it.
@@ -113,6 +127,69 @@ class RelayedFiles:
                 raise
         # In an outage, the stored copy is better than none.
         return await self._serve_file(request, found)
+
+    # Files whose hash the command gives
+
+    def _hash_of_command(self, request: ToolRequest, name: str) -> str:
+        """Return the SHA-256 that the command expects for a request, or an empty text."""
+        sha256 = request.context.sha256
+        if not is_sha256(sha256) or request.filename.endswith(METADATA_SUFFIX):
+            return ""
+        if self._index.is_private(name) and self._defaults.is_public(request.location):
+            # A hash is no permission to ask the public index for a private name.
+            return ""
+        return sha256
+
+    def _needs_page(self, request: ToolRequest, name: str, sha256: str) -> bool:
+        """Return whether the page of a file has to be read although its hash is known."""
+        if request.context.read_from:
+            # The tool may have chosen the file from that page, and not from its lock file.
+            return True
+        if self._rules.need_page(name):
+            return True
+        if self._catalog.is_stored(sha256) or self._by_hash.is_public(request):
+            return False
+        # Upstream's files are shared whichever host it has, but only its page says which these are:
+        # a company's server has other repositories too.
+        return bool(self._defaults.roots_with_files_at(request.location))
+
+    def _is_same_file(
+        self, request: ToolRequest, listed: tuple[FileRecord, FileDecision] | None, sha256: str
+    ) -> bool:
+        """Return whether a page's entry is the file to send, given the command's own hash."""
+        if listed is None or listed[0].sha256 is None:
+            return False
+        # If the two differ, a page that the tool has read wins: it would refuse any other file.
+        is_read = bool(request.context.read_from) and listed[1] is FileDecision.USE
+        return listed[0].sha256 == sha256 or is_read
+
+    def _look_up_later(self, request: ToolRequest, name: str) -> None:
+        """Have the page of a file fetched after the install, unless a stored one lists it."""
+
+        async def look_up() -> None:
+            if await self._listed(request, name) is not None:
+                return
+            for address in await self._pages_listing(request, name):
+                await self._relayed_pages.look_up(request, address)
+
+        if not self._connections.is_down(request):
+            self._pages.writes.fetch_later((origin(request.url), name), look_up)
+
+    async def _serve_by_hash(self, request: ToolRequest, name: str, sha256: str) -> Response:
+        """Return the file with a hash. Its URL is asked only if nobody else has it."""
+        file = self._by_hash.record(request, name, sha256)
+        if self._catalog.indexes(name):
+            # The stored page of another index may have put the file in quarantine.
+            await self._rules.check_filename(request.archive_name)
+        # What upstream says about a file, such as that it is deleted, is with the node's own index.
+        is_upstreams = bool(self._defaults.roots_with_files_at(request.location))
+        try:
+            return await self._serve_file(request, file, judged_as_own=is_upstreams)
+        except UpstreamInvalid as error:
+            # The URL has another file than the command expects. The tool says so best.
+            raise NotForPackages(error.message) from None
+
+    # Files on pages
 
     async def _find(
         self, request: ToolRequest, name: str
@@ -179,7 +256,12 @@ class RelayedFiles:
         return file.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
 
     async def _serve_file(
-        self, request: ToolRequest, file: FileRecord, *, download: bool = False
+        self,
+        request: ToolRequest,
+        file: FileRecord,
+        *,
+        download: bool = False,
+        judged_as_own: bool = False,
     ) -> Response:
         url, catalog = file.index_url, self._catalog.for_index(file.index_url)
         if url not in self._files:
@@ -190,7 +272,7 @@ class RelayedFiles:
         may_be_from_host = file.sidecar or not self._connections.is_down(request)
         asks_host = may_be_from_host and not request.wants_stored
         files = self._files[url].for_file(
-            file,
+            self._for_download(request, file, must_ask_host=download),
             self._index.files if as_node else self._connections.files(request),
             download=download,
             relays_metadata=asks_host and not self._has_own_pages(file),
@@ -203,7 +285,8 @@ class RelayedFiles:
             stored_metadata=catalog.metadata,
             renews_links=False,
         )
-        serve = counting_hits(self._rules.guard_files(url, server.answer), self._traffic)
+        guarded = self._rules.guard_files(OWN_INDEX if judged_as_own else url, server.answer)
+        serve = counting_hits(guarded, self._traffic)
         http = request.http
         try:
             return await serve(http, RequestedFile.of(http, file.key, request.filename))
@@ -212,6 +295,16 @@ class RelayedFiles:
             # not do so offline.
             is_final = self._offline or (isinstance(error, NotStored) and not download)
             raise (KnownFileFailed(error) if is_final else _HostFailed(error)) from None
+
+    def _for_download(
+        self, request: ToolRequest, file: FileRecord, *, must_ask_host: bool
+    ) -> FileRecord:
+        """Return the record under which a file on a page is downloaded: a shared one if it may."""
+        if file.is_shareable or file.key != file.sha256 or must_ask_host:
+            return file
+        if request.filename.endswith(METADATA_SUFFIX) or not self._by_hash.is_public(request):
+            return file
+        return file._replace(index_url=PUBLIC_URLS, url=request.url)
 
     async def _listed(
         self, request: ToolRequest, name: str
@@ -230,8 +323,13 @@ class RelayedFiles:
         # tool asks the index of its route.
         if not self._index.is_private(name):
             urls.insert(0, OWN_INDEX)
-        # The indexes of this command come first.
-        for url in sorted(urls, key=lambda url: url not in request.context.indexes):
+
+        def rank(url: str) -> tuple[bool, bool]:
+            """Put the pages that the command has read first, then its other indexes."""
+            context, named = request.context, url.removesuffix(UNVERIFIED) or root
+            return named not in context.read_from, url not in context.indexes
+
+        for url in sorted(urls, key=rank):
             if (found := await listed_by(url)) is None:
                 continue
             if url == OWN_INDEX and root in urls:
@@ -284,7 +382,7 @@ class RelayedFiles:
             is_verified=request.is_verified,
             has_login=bool(request.authorization),
             indexes=request.context.indexes,
-            asked=request.context.asked,
+            read_from=request.context.read_from,
             is_at_default_host=bool(self._defaults.roots_with_files_at(request.location)),
             may_revalidate=request.http.method == "GET" and not self._connections.is_down(request),
         )

@@ -26,8 +26,8 @@ from dpip.node.relay.errors import NotFollowed, NotForPackages
 from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest
 from dpip.node.relay.responses import with_notes
 from dpip.simple.codecs import render
-from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import with_files
+from dpip.simple.names import project_from_filename
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.server import (

@@ -36,7 +36,7 @@ from dpip.node.relay.json_api import RelayedJson
 from dpip.node.relay.pages import RelayedPages
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
 from dpip.node.relay.tool_request import ToolRequest
-from dpip.simple.filenames import project_from_filename
+from dpip.simple.names import project_from_filename
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.server import PageResponses, naming_outage, page_request
 from dpip.store.catalog.file_records import UNVERIFIED

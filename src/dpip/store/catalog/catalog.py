@@ -26,8 +26,11 @@ from dpip.simple.model import Project
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog import page_rows, schema
 from dpip.store.catalog.file_records import (
+    BY_URL,
     OWN_INDEX,
+    OWNER_URLS,
     PREFIX_LENGTH,
+    PUBLIC_URLS,
     UNREADABLE,
     FileRecord,
     key_prefix,
@@ -109,10 +112,17 @@ class Catalog:
         return view
 
     def indexes(self, name: str | None = None) -> list[str]:
-        """Return the URLs of the other indexes; with a name, of those that have this project."""
+        """Return the URLs of the other indexes; with a name, of those that have its page."""
         query = "SELECT DISTINCT index_url FROM projects WHERE index_url>''"
         rows = self._all(query) if name is None else self._all(_INDEXES_OF, name)
         return [url for (url,) in rows]
+
+    def indexes_with_files(self, name: str | None = None) -> list[str]:
+        """Return `indexes`, and those without pages that have any file, or any of a project."""
+        query = "SELECT 1 FROM files WHERE index_url=? AND project=coalesce(?, project) LIMIT 1"
+        if name is not None:
+            query = f"SELECT 1 FROM files {OF_PROJECT} LIMIT 1"
+        return self.indexes(name) + [url for url in BY_URL if self._one(query, url, name)]
 
     # Pages
 
@@ -354,7 +364,7 @@ class Catalog:
 
     def files_of_all_indexes(self, project: str) -> list[FileRecord]:
         """Return `known_files` of the node's own index, and then of the others."""
-        urls = (OWN_INDEX, *self.indexes(project))
+        urls = (OWN_INDEX, *self.indexes_with_files(project))
         return [file for url in urls for file in self.for_index(url).known_files(project)]
 
     def file_urls(self, project: str) -> dict[str, str]:
@@ -377,9 +387,9 @@ class Catalog:
 
     def was_downloaded(self, file: FileRecord) -> bool:
         """Return whether a file has been downloaded from the URL that it has on its page."""
-        query = f"SELECT 1 FROM files {OF_PROJECT} AND key=? AND downloaded_from=?"
-        values = file.index_url, file.project, file.key, file.url.partition("?")[0]
-        return bool(self._all(query, *values))
+        query = "SELECT 1 FROM files WHERE key=? AND downloaded_from=? AND index_url IN (?,?,?)"
+        url = file.url.partition("?")[0]
+        return bool(self._all(query, file.key, url, file.index_url, PUBLIC_URLS, OWNER_URLS))
 
     def arrivals(self, project: str) -> dict[str, float]:
         """Return when files appeared on a project's page, by name; see `arrivals.py`."""
@@ -509,9 +519,12 @@ class Catalog:
         """Return whether the archive with this hash is stored."""
         return sha256 is not None and bool(self.stored_keys([sha256]))
 
-    def put_archive(self, record: ArchiveRecord, file: FileRecord | None = None) -> Future[None]:
-        """Record an archive, and the `file` on a page as which it was downloaded.
+    def put_archive(
+        self, record: ArchiveRecord, file: FileRecord | None = None, *, is_from_url: bool = True
+    ) -> Future[None]:
+        """Record an archive, and the `file` as which it was downloaded.
 
+        Without `is_from_url`, nothing has shown that the URL of `file` has this archive.
         An existing record keeps its origin and gets the CID.
         """
 
@@ -528,7 +541,7 @@ class Catalog:
                 " ON CONFLICT (key) DO UPDATE SET value=value+1"
             )
             if file is not None:
-                page_rows.write_download(connection, file, record)
+                page_rows.write_download(connection, file, record, is_from_url=is_from_url)
             listing = connection.execute(_LISTING, (key_prefix(record.sha256), OWN_INDEX))
             for (name,) in listing.fetchall():
                 page_rows.note_change(connection, OWN_INDEX, name)

@@ -22,12 +22,20 @@ if TYPE_CHECKING:
 
 OWN_INDEX = ""
 """In place of a URL: the index that the node serves, in which each name has one source."""
+PUBLIC_URLS = "urls:public"
+"""In place of a URL: an index without pages, for files at public URLs. Nodes share these."""
+OWNER_URLS = "urls:owner"
+"""The same for all other files that are known by their URL. They are for the owner alone."""
 UNVERIFIED = "#unverified"
 """Added to the URL of an index whose certificate is not checked: anybody may have answered."""
 UNREADABLE = ""
 """Stored instead of a metadata hash if the metadata of a wheel cannot be read reliably."""
 PREFIX_LENGTH = 15
 """Hexadecimal digits of a key that fit in an integer of SQLite."""
+
+
+BY_URL = (PUBLIC_URLS, OWNER_URLS, OWNER_URLS + UNVERIFIED)
+"""The indexes without pages."""
 
 
 class FileRecord(NamedTuple):
@@ -49,6 +57,11 @@ class FileRecord(NamedTuple):
     provenance: str | None = None
     other_hashes: str = ""
     index_url: str = OWN_INDEX
+
+    @property
+    def is_shareable(self) -> bool:
+        """Whether other nodes may hear of it, unless its project is private."""
+        return self.index_url in {OWN_INDEX, PUBLIC_URLS}
 
 
 def to_records(

@@ -10,6 +10,7 @@ from dpip.simple.codecs import file_keys
 from dpip.simple.model import Project
 from dpip.store.catalog import arrivals, tombstones
 from dpip.store.catalog.file_records import (
+    BY_URL,
     OWN_INDEX,
     UNREADABLE,
     FileRecord,
@@ -149,7 +150,7 @@ def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> No
 
 
 def write_download(
-    connection: sqlite3.Connection, file: FileRecord, archive: ArchiveRecord
+    connection: sqlite3.Connection, file: FileRecord, archive: ArchiveRecord, *, is_from_url: bool
 ) -> None:
     """Write the row of a downloaded file, and let its page have the hash and size it lacked."""
     page, sha256 = (file.index_url, file.project), archive.sha256
@@ -157,10 +158,13 @@ def write_download(
     earlier = connection.execute(query, (*page, file.filename, file.key)).fetchone()
     for key in {file.key, sha256}:
         connection.execute(PUT_FILE, file._replace(key=key, sha256=sha256, size=archive.size))
-        connection.execute(
-            f"UPDATE files SET downloaded_from=? {OF_PROJECT} AND filename=? AND key=?",
-            (file.url.partition("?")[0], *page, file.filename, key),
-        )
+        if is_from_url:
+            connection.execute(
+                f"UPDATE files SET downloaded_from=? {OF_PROJECT} AND filename=? AND key=?",
+                (file.url.partition("?")[0], *page, file.filename, key),
+            )
+    if file.index_url in BY_URL:
+        return
     if file.key != sha256:
         connection.execute(
             "UPDATE OR REPLACE listings SET prefix=? WHERE prefix=?"

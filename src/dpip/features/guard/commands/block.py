@@ -130,7 +130,9 @@ def _is_known(name: str, home: Path) -> bool:
         return True
     with suppress(DpipError), Databases(home) as databases:
         if Home(home).catalog.exists():
-            return bool(databases.catalog.known_files(name) or databases.catalog.indexes(name))
+            return bool(
+                databases.catalog.known_files(name) or databases.catalog.indexes_with_files(name)
+            )
     return False
 
 

@@ -70,7 +70,7 @@ class SharingRules(Protocol):
         """Return whether peers may know of a file."""
         ...
 
-    async def shares_file(self, key: str, filename: str) -> bool:
+    async def shares(self, record: FileRecord) -> bool:
         """Return whether a peer may have a file."""
         ...
 
@@ -139,7 +139,7 @@ class PeerExchange:
         """Return the reader for one download; see `BlobSource`."""
         record = request.record
         if not request.shareable:
-            # It is from another index than the node's own, such as one in `--extra-index-url`.
+            # It is neither upstream's nor at a public URL, as with a company's `--extra-index-url`.
             # Or a mirror wants upstream itself to prove that it has a file of the owner.
             return _NotShared()
         if not self._may_ask(record):
@@ -147,7 +147,7 @@ class PeerExchange:
         content = SharedContent(
             ContentKey(ContentKind.FILE, record.key),
             request.path,
-            partial(self._rules.shares_file, record.key, record.filename),
+            partial(self._rules.shares, record),
         )
         limit = min(record.size or request.max_size, request.max_size)
         leaves = partial(self._leaves, record.url)
@@ -262,7 +262,7 @@ class PeerExchange:
         verifier = DigestVerifier(ContentKind.METADATA, sha256)
         document = self._new_document(
             ContentKey(ContentKind.METADATA, record.key),
-            partial(self._rules.shares_file, record.key, record.filename),
+            partial(self._rules.shares, record),
         )
         seconds = self._network.timeouts.peer_document
         async with self._document(document, verifier, seconds) as from_peer:
