@@ -1,0 +1,69 @@
+"""A file whose hash the command gives, as in a lock file, is found without its page."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import http.client
+
+import pytest
+from tests.node.nodes import dpip
+from tests.node.test_relay import FILE, FORGED, LAMP, PAGE, World, world
+from tests.parity.indexes import Index
+from tests.parity.network import COMPANY, STORE
+from tests.waiting import until
+
+__all__ = ["world"]
+pytestmark = pytest.mark.process
+URL, OTHER_URL = f"https://{COMPANY}{FILE}", f"https://{STORE}{FILE}"
+LAMPS, FORGEDS = (hashlib.sha256(wheel.content).hexdigest() for wheel in (LAMP, FORGED))
+
+
+def requested(world: World) -> list[str]:
+    return [request.origin + request.path for request, _ in world.network.requests]
+
+
+def test_the_file_is_requested_before_its_page(world: World) -> None:
+    with world.command(names={URL: LAMPS}) as command:
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+        # Without the page, a quarantine would never be noticed.
+        until(lambda: requested(world) == [URL, f"https://{COMPANY}{PAGE}"])
+
+
+def test_a_stored_file_serves_every_url_with_its_hash(world: World) -> None:
+    world.network.hosts[STORE] = Index([])
+    with world.command(names={URL: LAMPS, OTHER_URL: LAMPS}) as command:
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+        assert command.get(STORE, FILE) == (200, LAMP.content)
+    assert OTHER_URL not in requested(world)
+
+
+def test_a_lock_file_does_not_decide_what_later_commands_get(world: World) -> None:
+    """A stranger's repository gives the company's URL the hash of its own file."""
+    world.network.hosts[STORE] = Index([FORGED])
+    with world.command(names={OTHER_URL: FORGEDS, URL: FORGEDS}) as command:
+        assert command.get(STORE, FILE) == (200, FORGED.content)
+        assert command.get(COMPANY, FILE) == (200, FORGED.content)
+    with world.command(names={URL: ""}) as command:
+        world.network.is_down = True
+        assert command.get(COMPANY, FILE).status >= 500
+    with world.command(names={URL: ""}) as command:
+        world.network.is_down = False
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+
+
+def test_a_wrong_hash_fails_only_the_command_that_gives_it(world: World) -> None:
+    cut_short = contextlib.suppress(http.client.IncompleteRead)
+    with world.command(names={URL: "0" * 64}) as command, cut_short:
+        # If the tool gets the whole file, it reports the difference in its own words.
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+    with world.command(names={URL: LAMPS}) as command:
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+
+
+@pytest.mark.parametrize("blocked", ["lamp", "lamp==1.0", f"sha256:{LAMPS}"])
+def test_a_hash_is_no_permission(world: World, blocked: str) -> None:
+    with world.command(names={URL: LAMPS}) as command:
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+        assert dpip("block", blocked, "--why", "steals").returncode == 0
+        assert command.get(COMPANY, FILE).status == 403
