@@ -255,6 +255,12 @@ def test_only_package_tools_reach_the_node(  # noqa: PLR0917
     assert status == (200 if is_tool else 502)
 
 
+def test_git_is_named_as_not_cached(proxy: Proxy, other: FixtureIndex) -> None:
+    password, near = urlsplit(proxy.url).password or "", other.origin.removeprefix("http://")
+    assert asked(proxy, password, "CONNECT", near, "git/2.47") == 200
+    assert proxy.report.lines() == ["not cached: git repositories at 127.0.0.1"]
+
+
 def test_git_reaches_the_host_itself(proxy: Proxy) -> None:
     password = urlsplit(proxy.url).password or ""
     assert asked(proxy, password, "CONNECT", "index.invalid:443") == 200

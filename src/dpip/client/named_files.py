@@ -2,84 +2,147 @@
 
 A tool does not send the hash that it expects: neither that of its lock file, nor the fragment of a
 URL. The proxy adds it to the tool's request, so that the node can find the file by its hash and
-need not read the page of its project (`node/relay/files.py`).
+need not read the page of its project (`node/relay/files.py`). It also says which URLs are *direct*:
+they are requirements themselves, and no index speaks for them (`node/relay/direct_urls.py`).
 
-The texts are searched, not parsed: this runs before every install. A file that is missed is merely
-found by its page, or left to its host.
+The texts are searched, not parsed: this runs before every install, and a lock file may have
+megabytes. So each pattern for those begins with a literal. A file that is missed is merely found
+by its page, or left to its host.
 """
 
 from __future__ import annotations
 
+import os
 import re
+from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
-from dpip.base.http.urls import location_of, origin
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.client.command_files import project_folder, project_texts, read_files
 from dpip.client.processes import package_tool
+from dpip.resolver.project_files import ProjectFiles, hashes_in
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-_IN_LOCK = re.compile(r'url = "(https?://[^"]+)",\s*hash = "sha256:([0-9a-f]{64})"')
+MAX_LINK_PAGES = 32
+_QUOTED = r'"(https?://[^"]+)"'
+_HASH = r"([0-9a-f]{64})"
+_IN_LOCK = re.compile(rf'url = {_QUOTED},\s*hash = "sha256:{_HASH}"')
 """An entry of uv.lock, or of pdm.lock with static URLs."""
-_ARCHIVE_URL = re.compile(
-    r"""(https?://[^\s"'#?;]+\.(?:whl|zip|tar\.gz|tgz|tar\.bz2)(?:\?[^\s"'#]*)?)(#[^\s"']*)?(?![\w./])"""
+_IN_PYLOCK = re.compile(
+    rf'url = {_QUOTED}[^{{}}\[]*+(?:\{{|\[packages\.\w+\.hashes\])[^{{}}\[]*?sha256 = "{_HASH}"'
 )
+"""uv writes the hashes of a file into an inline table, pip into one of their own."""
+_DIRECT_IN_LOCK = (
+    re.compile(rf"source = \{{ url = {_QUOTED}"),  # uv.lock
+    re.compile(rf"archive = \{{ ?url = {_QUOTED}"),  # pylock.toml by uv
+    re.compile(rf"\[packages\.archive\]\s*url = {_QUOTED}"),  # pylock.toml by pip
+    re.compile(rf'type = "url"\s*url = {_QUOTED}'),  # poetry.lock
+)
+_DIRECT_IN_PDM_LOCK = re.compile(rf"\nurl = {_QUOTED}")
+_DIRECT_IN_PIPFILE_LOCK = re.compile(rf'"file": {_QUOTED}([^{{}}]*)')
+
+_ARCHIVE = r"\.(?:whl|zip|tar|tar\.gz|tgz|tar\.bz2|tar\.xz)"
+_ARCHIVE_URL = re.compile(rf"""https?://[^\s"'#?;]+{_ARCHIVE}(?:[?#][^\s"']*)?(?![\w./-])""")
+_AFTER_NAME = re.compile(r"""[\w\]] *@ *(https?://[^\s"']+)""")
+"""After a name, any URL is that of an archive: `lamp @ https://forge.example/lamp/tarball/main`."""
 _IN_FRAGMENT = re.compile(r"[#&]sha256=([0-9a-fA-F]{64})")
+_HASH_OPTION = re.compile(r"--hash[= ]+sha256:([0-9a-fA-F]{64})")
+_VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
+_SCRIPT_METADATA = re.compile(r"^# /// script\s*$(.*?)^# ///\s*$", re.MULTILINE | re.DOTALL)
 _RENEWS_LOCK = frozenset(
-    {"lock", "-U", "-P", "--upgrade", "--upgrade-package", "--refresh", "--refresh-package"}
+    {"lock", "update", "-U", "-P", "--upgrade", "--upgrade-package"}
+    | {"--refresh", "--refresh-package"}
 )
+_PROJECT_FILES = {"poetry": "pyproject.toml", "pdm": "pyproject.toml", "pipenv": "Pipfile"}
 
 
-def url_key(url: str) -> str:
-    """Return by what a URL in a file and that of a request are compared. Raises ValueError.
+class NamedFile(NamedTuple):
+    """What a command says about a URL. `sha256` is empty if it gives no hash."""
+
+    sha256: str
+    is_direct: bool
+
+
+def _split(url: str) -> tuple[str, str]:
+    """Return a URL up to its path but without a login, and its unquoted path.
 
     Tools quote a path differently, and send a login in a header. The query is left out because it
-    may be a signature that has been renewed.
+    may be a signature that has been renewed. `urlsplit` would take too long for a large lock file.
     """
-    return f"{origin(url)}/{unquote(location_of(url).partition('/')[2])}"
+    scheme, _, rest = url.partition("#")[0].partition("?")[0].partition("://")
+    host, _, path = rest.partition("/")
+    return f"{scheme}://{host.rpartition('@')[2]}", unquote(path)
 
 
 class NamedFiles:
-    """The SHA-256 of files by their URL; an empty text if the command gives none."""
+    """The files of a command by their URL, and its pages of `--find-links`."""
 
     def __init__(self) -> None:
-        self._hashes: dict[str, str] = {}
+        self._files: dict[tuple[tuple[str, str, int], str], NamedFile] = {}
         self.origins: set[str] = set()
-        """Where the files are, such as "https://files.example"."""
+        """Where the files and pages are, such as "https://files.example"."""
+        self.link_pages: tuple[str, ...] = ()
 
-    def add(self, url: str, sha256: str) -> None:
+    def add(self, url: str, sha256: str, *, is_direct: bool = False) -> None:
         """Add a file. If it is named twice with different hashes, neither counts."""
-        try:
-            key = url_key(url)
-        except ValueError:
+        host, path = _split(url)
+        if index_root(host) is None:
             return  # the tool reports an invalid URL
-        if self._hashes.setdefault(key, sha256) != sha256:
-            self._hashes[key] = ""
-        scheme, _, rest = url.partition("://")
-        self.origins.add(f"{scheme}://{rest.partition('/')[0].rpartition('@')[2]}")
+        key, file = (origin(host), path), NamedFile(sha256, is_direct or not sha256)
+        if (known := self._files.setdefault(key, file)) != file:
+            self._files[key] = NamedFile(sha256 if known.sha256 == sha256 else "", is_direct=True)
+        self.origins.add(host)
 
-    def get(self, url: str) -> str | None:
-        """Return the hash of the file at a URL; None if the command does not name it."""
-        return self._hashes.get(url_key(url)) if self._hashes else None
+    def add_direct(self, url: str, sha256: str = "") -> None:
+        """Add the URL of a requirement. The hash in its fragment comes before `sha256`."""
+        in_fragment = _IN_FRAGMENT.search(url)
+        self.add(url, (in_fragment[1] if in_fragment else sha256).lower(), is_direct=True)
+
+    def add_link_pages(self, places: Iterable[str]) -> None:
+        """Add the values of `--find-links`, as far as they are URLs."""
+        for place in filter(index_root, places):
+            if _ARCHIVE_URL.fullmatch(place):
+                self.add_direct(place)
+            # A query may be a secret, and a stored page has its URL.
+            elif "?" not in place and len(self.link_pages) < MAX_LINK_PAGES:
+                self.link_pages = tuple(dict.fromkeys((*self.link_pages, as_requested(place))))
+                self.origins.add(_split(place)[0])
+
+    def get(self, url: str) -> NamedFile | None:
+        """Return what the command says about a valid URL; None if it does not name it."""
+        host, path = _split(url)
+        return self._files.get((origin(host), path)) if index_root(host) else None
+
+
+def as_requested(url: str) -> str:
+    """Return the valid URL of a page as the node gets it: without a login and a default port."""
+    host, _, path = without_credentials(url).partition("#")[0].partition("://")[2].partition("/")
+    return f"{index_root(url.partition('://')[0] + '://' + host)}{path}"
 
 
 def named_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> NamedFiles:
-    """Return the files in the arguments of a command, its requirements and its lock files."""
+    """Return the files in a command's arguments, requirements, scripts, project and lock files."""
     found, files = NamedFiles(), read_files(command, folder, environ)
-    locks = files.locks
+    locks = [*files.locks, *_texts(Path(f"{path}.lock") for path in files.scripts)]
     if _may_read_project(command):
-        locks = [*locks, *project_texts(project_folder(command, folder), "uv.lock")]
+        locks += project_texts(project_folder(command, folder), "uv.lock")
     # A command that renews its lock file wants to see what is at a URL now.
     if _RENEWS_LOCK.isdisjoint(word.partition("=")[0] for word in command):
         for text in locks:
-            for url, sha256 in _IN_LOCK.findall(text):
-                found.add(url, sha256)
+            _add_lock(found, text)
+    scripts = (each for text in _texts(files.scripts) for each in _SCRIPT_METADATA.findall(text))
+    for text in (*_projects(command, folder), *scripts):
+        for url in _urls_in(text):
+            # The lock file has the hashes that its project leaves out.
+            if found.get(url) is None:
+                found.add_direct(url)
     for text in (*command, *(text for text in files.texts if text not in locks)):
-        for url, sha256 in _urls_in(text):
-            found.add(url, sha256)
+        _add_requirements(found, text, environ)
     return found
 
 
@@ -95,8 +158,53 @@ def _may_read_project(command: Sequence[str]) -> bool:
     return not package_tool(command)
 
 
-def _urls_in(text: str) -> Iterator[tuple[str, str]]:
-    """Yield the URLs of archives in a text, each with the hash in its fragment."""
-    for url, fragment in _ARCHIVE_URL.findall(text):
-        sha256 = _IN_FRAGMENT.search(fragment)
-        yield url, sha256[1].lower() if sha256 else ""
+def _projects(command: Sequence[str], folder: Path) -> Iterator[str]:
+    """Yield the texts of the projects that a command may install."""
+    name = "pyproject.toml" if _may_read_project(command) else ""
+    if name := name or _PROJECT_FILES.get(package_tool(command), ""):
+        yield from project_texts(project_folder(command, folder), name)
+    # As in `pip install -e .[test]` and `uv pip install -r pyproject.toml`.
+    for word in command[1:]:
+        if word.endswith("pyproject.toml"):
+            yield from _texts([folder / word])
+        elif word.startswith((".", "/")):
+            yield from _texts([folder / word.partition("[")[0] / "pyproject.toml"])
+
+
+def _texts(paths: Iterable[Path]) -> Iterator[str]:
+    for path in filter(os.path.isfile, paths):
+        # The tool reports a file that it cannot read.
+        with suppress(UsageError):
+            yield ProjectFiles().text(path)
+
+
+def _add_lock(found: NamedFiles, text: str) -> None:
+    for url, sha256 in (_IN_PYLOCK if "[[packages]]" in text else _IN_LOCK).findall(text):
+        found.add(url, sha256)
+    is_of_pdm = "\ncontent_hash = " in text
+    for pattern in (_DIRECT_IN_PDM_LOCK,) if is_of_pdm else _DIRECT_IN_LOCK:
+        for direct in pattern.finditer(text):
+            start = text.rfind("[[package", 0, direct.start())
+            end = text.find("[[package", direct.end())
+            package = text[max(start, 0) : end if end > 0 else None]
+            found.add_direct(direct[1], _only(hashes_in(package)))
+    for url, fields in _DIRECT_IN_PIPFILE_LOCK.findall(text):
+        found.add_direct(url, _only(hashes_in(fields)))
+
+
+def _add_requirements(found: NamedFiles, text: str, environ: Mapping[str, str]) -> None:
+    for written in text.replace("\\\n", " ").splitlines() if "://" in text else ():
+        line = _VARIABLE.sub(lambda name: environ.get(name[1], name[0]), written)
+        for url in _urls_in(line):
+            found.add_direct(url, _only(set(_HASH_OPTION.findall(line))))
+
+
+def _only(hashes: set[str]) -> str:
+    """Return the one hash of a file. If several are allowed, only its host knows which it has."""
+    return next(iter(hashes)) if len(hashes) == 1 else ""
+
+
+def _urls_in(text: str) -> list[str]:
+    """Return the URLs of the archives in a text, with their fragments."""
+    # uv allows the semicolon of a marker directly after a URL.
+    return [url.rstrip(";") for url in (*_ARCHIVE_URL.findall(text), *_AFTER_NAME.findall(text))]

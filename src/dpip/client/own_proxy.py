@@ -118,6 +118,14 @@ class OwnProxy:
             if (root := index_root(index)) and host not in self._upstream_hosts
         )
 
+    def add_direct_url(self, url: str, sha256: str = "") -> None:
+        """Tell the node that a URL is a requirement. A path or a repository is ignored."""
+        self._proxy.named_files.add_direct(url, sha256)
+
+    def add_link_pages(self, places: Iterable[str]) -> None:
+        """Tell the node the values of `--find-links`."""
+        self._proxy.named_files.add_link_pages(places)
+
     def warnings(self, *, offline: bool) -> list[str]:
         """Return a line for each way in which the node's pages were not those of the indexes."""
         report = self._proxy.report

@@ -81,6 +81,8 @@ def find_links(command: Sequence[str], folder: Path, environ: Mapping[str, str])
     sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
     for document in uv_documents(folder, environ).values():
         sections += [document, table(document, "pip")]
+        flat = (row for row in rows(document, "index") if row.get("format") == "flat")
+        texts += [str(row.get("url")) for row in flat]
     texts += [str(section.get("find-links")) for section in sections]
     return [url for url in _URL.findall(" ".join(texts)) if index_root(url)]
 

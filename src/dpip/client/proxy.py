@@ -9,9 +9,10 @@ to the hosts of the index end here:
     http://… as the target     the same two ways, without TLS
 
 In a home with rules, package tools take the first way to every host: a script may name an index
-that dpip has not found. Other programs, such as npm or curl, always take the second way, also to
-the host of an index: they have their own ideas of whom to trust, and want the host's own answer.
-A package tool is known by its User-Agent or by its process.
+that dpip has not found. So they do with a page of `--find-links`, whose files may be anywhere.
+Other programs, such as git, npm or curl, always take the second way, also to the host of an index:
+they have their own ideas of whom to trust, and want the host's own answer. A package tool is known
+by its User-Agent or by its process.
 
 Where the node answers 421, the request is not for an index, and the host itself gets it.
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy
@@ -39,11 +40,11 @@ import socket
 import ssl
 import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote, urljoin, urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.credentials import basic
-from dpip.base.http.urls import ONLY_CACHED, index_root, origin
+from dpip.base.http.urls import ONLY_CACHED, REDIRECTS, index_root, origin
 from dpip.base.system.processes import allow_open_files
 from dpip.base.system.sockets import client_commands, interrupt, is_other_user
 from dpip.base.timeouts import Timeouts
@@ -59,7 +60,7 @@ from dpip.client.ipc.relay_protocol import (
     WITHHELD_RELEASES,
     RelayContext,
 )
-from dpip.client.named_files import NamedFiles
+from dpip.client.named_files import NamedFile, NamedFiles
 from dpip.client.processes import package_tool
 from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.client.proxy_report import ProxyReport
@@ -167,6 +168,8 @@ class Proxy:
         """Hosts for which a tool has sent a request over TLS, and so trusts the certificate."""
         self._abandoned: set[Origin] = set()
         """Hosts for which a tool has ended a TLS connection without a request."""
+        self._left_to_tools: set[Origin] = set()
+        """Hosts that get tunnels from now on, see `leave_to_tools`."""
         self._closed = threading.Event()
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
         self.url = f"http://{USER}:{self._password}@127.0.0.1:{self._listener.getsockname()[1]}"
@@ -195,6 +198,7 @@ class Proxy:
             self.report.refused.add(place[1])
             return False
         self.indexes.discard(place)
+        self._left_to_tools.add(place)
         return True
 
     def guards(self, place: Origin) -> bool:
@@ -202,7 +206,7 @@ class Proxy:
         if place in self.indexes:
             return True
         others = self._other_hosts
-        return others is not None and place not in others.exempt
+        return others is not None and place not in {*others.exempt, *self._left_to_tools}
 
     def is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
         """Return whether a request comes from a Python package tool."""
@@ -230,17 +234,21 @@ class Proxy:
             if index and len(known) < MAX_READ_FROM:
                 self._read_from[project] = known | {index}
 
-    def expected(self, url: str) -> tuple[tuple[str, ...], str]:
-        """Return who says which file a URL has: `read_from` and `sha256` of a `RelayContext`."""
+    def note_redirect(self, url: str, location: str) -> None:
+        """Note where a page of `--find-links` has moved, as when it lacks its final slash."""
+        with self._noting:
+            if url in self.named_files.link_pages:
+                self.named_files.add_link_pages([urljoin(url, location)])
+
+    def expected(self, url: str) -> tuple[tuple[str, ...], NamedFile]:
+        """Return who says which file a URL has: the indexes in `read_from`, and the command."""
+        named = self.named_files.get(url) or NamedFile("", is_direct=False)
         filename = unquote(url.partition("?")[0].rpartition("/")[2]).removesuffix(".metadata")
         project = project_from_filename(filename)
-        if project is None:
-            return (), ""
-        sha256 = self.named_files.get(url)
-        if sha256 == "":
-            # The command names this very URL, without a hash. A page cannot speak for it.
-            return (), ""
-        return tuple(self._read_from.get(project, ())), sha256 or ""
+        if project is None or named.is_direct:
+            # If the command requires this very URL, a page cannot speak for it.
+            return (), named
+        return tuple(self._read_from.get(project, ())), named
 
     def connect_to_node(self) -> socket.socket | None:
         """Return a connection that has proved to lead to the node; None to go on without it."""
@@ -372,9 +380,7 @@ class Proxy:
             client.sendall(own_response(502, f"cannot connect to {place[1]}: {error}"))
             return
         with host:
-            # The user is told which hosts were not cached, but nobody expects that of a clone.
-            if not _is_git(request):
-                self.report.unseen.add(place[1])
+            (self.report.repositories if _is_git(request) else self.report.unseen).add(place[1])
             client.sendall(CONNECTED)
             # A thread for each direction, because both sides may send at the same time.
             threading.Thread(target=_copy, args=(host, client), daemon=True).start()
@@ -448,8 +454,10 @@ class _Requests:
             )
             return False
         # Only content is worth telling the user about: nobody expects a 404 to be cached.
-        if request.method == "GET" and response.status in {200, 206} and not _is_git(request):
-            if is_for_node:
+        if request.method == "GET" and response.status in {200, 206}:
+            if _is_git(request):
+                proxy.report.repositories.add(place[1])
+            elif is_for_node:
                 proxy.report.passed_through.add(place[1])
             else:
                 proxy.report.unseen.add(place[1])
@@ -467,6 +475,9 @@ class _Requests:
         elif not name and response.status in {200, 304}:
             # The path ends with a slash, as that of a project's page does.
             proxy.note_page(_url(place) + path)
+        elif response.status in REDIRECTS:
+            location = response.headers.get(b"location", b"").decode("latin-1")
+            proxy.note_redirect(_url(place) + path, location)
 
     def _is_for_node(self, place: Origin, request: ProxiedRequest) -> bool:
         proxy = self._proxy
@@ -603,7 +614,7 @@ def _for_node(
     if place != origin(node.url):
         # As in /upstream/index.example/simple/flask/. What the node needs to ask that host as the
         # tool would have done travels in headers.
-        read_from, sha256 = proxy.expected(_url(place) + path)
+        read_from, named = proxy.expected(_url(place) + path)
         path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
@@ -616,7 +627,9 @@ def _for_node(
             proxy.settings.timeout,
             read_from,
             node.is_own_command,
-            sha256,
+            named.sha256,
+            named.is_direct,
+            proxy.named_files.link_pages,
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):

@@ -22,6 +22,8 @@ class ProxyReport:
     """Hosts of indexes that have sent something that the node does not keep."""
     unseen: set[str] = field(default_factory=set)
     """Hosts that were reached without the node, and so without its rules."""
+    repositories: set[str] = field(default_factory=set)
+    """Hosts that git has reached. The node keeps no repositories."""
     archives: set[str] = field(default_factory=set)
     """Names of the wheels and source archives that the node has sent."""
     withheld: set[str] = field(default_factory=set)
@@ -66,6 +68,8 @@ class ProxyReport:
             found.append(f"not cached: responses from {_named(hosts)}")
             if self.has_rules and self.unseen:
                 found[-1] += f"; your rules do not apply to {_named(self.unseen)}"
+        if self.repositories:
+            found.append(f"not cached: git repositories at {_named(self.repositories)}")
         if self.followed:
             found.append(
                 f"warning: files of {_named(self.followed)} come from a followed index; a lock file"

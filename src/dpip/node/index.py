@@ -83,6 +83,10 @@ class UpstreamLayer:
         """Return whether no other index may be asked for a name. Raises UpstreamUnavailable."""
         return False
 
+    async def stand_in_names(self) -> set[str]:
+        """Return the projects that may have `stand_in_files`."""
+        return set()
+
     async def stand_in_files(self, name: str) -> StandInFiles:
         """Return the files of a project that the user has chosen for any index that is down."""
         return frozenset()

@@ -29,6 +29,7 @@ from dpip.simple.client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.catalog.url_contents import UrlContent, note_content
 from dpip.store.soundness import is_sound, wrong_hash
 
 if TYPE_CHECKING:
@@ -365,6 +366,9 @@ class Downloader:
         # A page says which file a URL has. Without one, only a lock file does, which any repository
         # may bring along. So that counts for later requests only if the URL has sent every byte.
         is_from_url = record.index_url not in BY_URL or {origin, *+transfer.sizes} == {ORIGIN}
+        if is_from_url and record.index_url in BY_URL:
+            # Writes keep their order, so it is enough to wait for the next one.
+            note_content(self._catalog, record, UrlContent(file.sha256, transfer.validators))
         await asyncio.wrap_future(
             self._catalog.put_archive(stored, record, is_from_url=is_from_url)
         )

@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.partial_download import Editions, PartialDownload
     from dpip.cache.files.sources import BlobReader, FileRequest
     from dpip.simple.client import Range
+    from dpip.simple.page import Validators
 
 MAX_MISMATCHES = 6
 """Wrong files with untrusted bytes after which only trusted sources are asked."""
@@ -109,6 +110,11 @@ class FileTransfer:
     def source(self) -> str:
         """The name of the source that has sent the end of the file."""
         return self._reader.name
+
+    @property
+    def validators(self) -> Validators:
+        """The validators that came with the end of the file."""
+        return self._reader.validators
 
     @property
     def miss_reason(self) -> MissReason:

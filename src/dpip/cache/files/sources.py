@@ -94,6 +94,8 @@ class BlobReader(abc.ABC):
     """Whether clients may get the source's bytes before the hash of the file is verified."""
     miss_reason: MissReason | None = None
     """Why the source did not send the file, if that is worth reporting."""
+    validators = Validators()
+    """Those with which the URL of the file has sent it."""
 
     @abc.abstractmethod
     async def read(self, sink: Sink, *, last_resort: bool) -> bool | StoredCopy:
@@ -231,7 +233,7 @@ class _OriginReader(BlobReader):
                             " index gives no hash",
                             retry_after=0,
                         )
-                    known = stream.validators
+                    known = self.validators = stream.validators
                     await self._copy(stream, sink)
                 if stream.size is None or sink.position == stream.size:
                     return True

@@ -295,7 +295,11 @@ def environment_through_node(
     # the rules to apply there too, the proxy takes all hosts but those that are known to be direct.
     takes_all_hosts = has_routes or (has_rules and loaded.cache_extra_indexes)
 
-    files = named_files(command, Path.cwd(), own)
+    files, links = named_files(command, Path.cwd(), own), find_links(command, Path.cwd(), own)
+    files.add_link_pages(links)
+    if files.link_pages and loaded.cache_extra_indexes and not has_own_tls:
+        # Only such a page says where its files are.
+        takes_all_hosts = True
     run = ToolRun(command, loaded, link, has_routes, has_rules, direct)
     access = _access_for(command, link)
     with contextlib.ExitStack() as stack:
@@ -312,7 +316,7 @@ def environment_through_node(
             has_rules=has_rules,
             is_package_tool=bool(package_tool(command)),
             extra=with_file_hosts(relayed, plan["file_origins"]),
-            uncached=[*direct, *find_links(command, Path.cwd(), own)],
+            uncached=[*direct, *links],
             exempt=direct if takes_all_hosts else None,
             named_files=files,
         )

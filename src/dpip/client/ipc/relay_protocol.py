@@ -38,7 +38,8 @@ class RelayContext(NamedTuple):
 
     For the request of a file, `read_from` are the indexes from which the command has got the page
     of its project. `sha256` is the hash that the command itself gives for the URL, as in its lock
-    file, or an empty text.
+    file, or an empty text. `is_direct`: the URL is a requirement, as in `lamp @ URL`.
+    `link_pages` are the URLs of the command's `--find-links`.
 
     `is_own_command`: the client is `dpip resolve`, `pack` or `prefetch`. Unlike other tools that
     write lock files, they get names with another source from any index that they ask, because they
@@ -54,6 +55,8 @@ class RelayContext(NamedTuple):
     read_from: tuple[str, ...] = ()
     is_own_command: bool = False
     sha256: str = ""
+    is_direct: bool = False
+    link_pages: tuple[str, ...] = ()
 
 
 def plan_headers(indexes: Iterable[str]) -> dict[str, str]:

@@ -7,6 +7,8 @@ peers or the team's node; else from its host. The hash is known in one of two wa
    file is found even if its host has deleted it. The page is fetched afterwards.
 2. A stored page lists the file at the requested URL. `file_claims.py` decides whether that counts.
 
+A file that the command names by its URL needs no hash: see `direct_urls.py`.
+
 Any other file is left to its host. So is one that the host refuses, so that the tool sees the real
 response. A tool's login never fetches a file that others can read. HEAD and small ranges start no
 download (`simple/server/file_responses.py`).
@@ -24,10 +26,12 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of, origin
 from dpip.cache.files.hits import counting_hits
 from dpip.ipfs.archive import is_sha256
+from dpip.node.relay.direct_urls import DirectUrls
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages
 from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
 from dpip.node.relay.files_by_hash import FilesByHash
 from dpip.node.relay.pages import PageAddress
+from dpip.simple.model import is_valid_filename
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -36,7 +40,7 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.server import METADATA_SUFFIX, FileServer, RequestedFile
+from dpip.simple.server import METADATA_SUFFIX, FileServer, RequestedFile, naming_outage
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS, UNVERIFIED, to_records
 from dpip.store.catalog.page_values import offered
 
@@ -87,6 +91,7 @@ class RelayedFiles:
         self._connections = connections
         self._relayed_pages = relayed_pages
         self._by_hash = FilesByHash(defaults, connections)
+        self.direct_urls = DirectUrls(index, pages, connections)
         self._files = {OWN_INDEX: files}
         self._traffic = traffic
         self._offline = index.upstream.is_offline
@@ -127,6 +132,33 @@ class RelayedFiles:
                 raise
         # In an outage, the stored copy is better than none.
         return await self._serve_file(request, found)
+
+    async def answer_direct(self, request: ToolRequest, name: str) -> Response:
+        """Return the archive at a direct URL. `name` is empty if its own name says no project."""
+        if not is_valid_filename(request.filename):
+            raise NotForPackages("the URL has no name under which its file can be stored")
+        await self._rules.wait_until_loaded()
+        await self._rules.check_filename(request.filename)
+        if sha256 := self._hash_of_command(request, name):
+            if request.wants_stored and not self._catalog.is_stored(sha256):
+                raise NotForPackages(f"{request.filename} is not stored")
+            if name:
+                return await self.answer(request, name)
+            return await self._serve_by_hash(request, name, sha256)
+        if copy := await self.direct_urls.usable_copy(request):
+            file = self._by_hash.record(request, name, copy.sha256)
+            response = await self._serve_file(request, file)
+            return naming_outage(response) if copy.is_stale else response
+        if request.wants_stored:
+            raise NotForPackages(f"{request.filename} is not stored")
+        if self._offline:
+            raise NotStored(f"{request.filename} is not stored, and the node is offline")
+        file = self._by_hash.record(request, name, "")
+        try:
+            return await self._serve_file(request, file, download=True)
+        except UpstreamInvalid as error:
+            # It may be a login page, or too large. The tool makes of it what it would without dpip.
+            raise NotForPackages(error.message) from None
 
     # Files whose hash the command gives
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.store.catalog.file_records import OWNER_URLS, PUBLIC_URLS, UNVERIFIED, FileRecord
+from dpip.store.catalog.url_contents import storable_url, url_digest
 
 if TYPE_CHECKING:
     from dpip.node.relay.connections import ToolConnections
@@ -35,11 +36,12 @@ class FilesByHash:
         return self._defaults.is_public_url(request.url)
 
     def record(self, request: ToolRequest, name: str, sha256: str) -> FileRecord:
-        """Return the record of the file with a hash, at the URL of a request."""
+        """Return the record of the file at the URL of a request. `sha256` may be empty."""
         # The query may be a token, so it is never stored. The download uses the tool's own URL.
-        url = request.url.partition("?")[0]
+        url = storable_url(request.url)
         if self.is_public(request):
             index_url = PUBLIC_URLS
         else:
             index_url = OWNER_URLS if request.is_verified else OWNER_URLS + UNVERIFIED
-        return FileRecord(sha256, request.archive_name, name, url, sha256, index_url=index_url)
+        key = sha256 or f"url-{url_digest(url)}"
+        return FileRecord(key, request.archive_name, name, url, sha256 or None, index_url=index_url)

@@ -18,6 +18,7 @@ from dpip.base.http.urls import index_root
 from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.node.relay.errors import NotForPackages
+from dpip.node.relay.link_pages import LinkPages, is_storable
 from dpip.node.relay.responses import encoded, relayed, relayed_page, unchanged_response
 from dpip.simple.client import received
 from dpip.simple.model import is_valid_name
@@ -26,6 +27,7 @@ from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server import page_request
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
+from dpip.store.catalog.url_contents import LINKS
 
 if TYPE_CHECKING:
     from collections.abc import Hashable
@@ -57,6 +59,18 @@ class PageAddress:
         return f"{self.root}{self.name}/"
 
 
+@dataclass(frozen=True, slots=True)
+class LinkPageAddress(PageAddress):
+    """A page of `--find-links`. It is the only page of an index, whose `root` is its URL."""
+
+    name: str = LINKS
+
+    @property
+    def url(self) -> str:
+        """The URL that the command has named."""
+        return self.root
+
+
 class ToolClient(PageClient):
     """Sends the request of a tool. `nearest` is set if that is the same as the node's own."""
 
@@ -78,6 +92,7 @@ class ToolClient(PageClient):
         self._nearest = nearest
         self._is_known_index = is_known_index
         self._is_usual_url = request.url == address.url
+        self._is_for_links = address.name == LINKS
 
     @property
     def key(self) -> Hashable:
@@ -111,6 +126,8 @@ class ToolClient(PageClient):
 
     def may_store(self, response: PageResponse) -> bool:
         """Return whether a response is from the usual URL, and has no password in its links."""
+        if self._is_for_links and not is_storable(response):
+            return False
         return self._is_usual_url and not self._request.has_password_in(response)
 
     def is_page(self, fetched: Fetched) -> bool:
@@ -139,15 +156,21 @@ class RelayedPages:
         self._rules = rules
         self._defaults = defaults
         self._connections = connections
+        self.links = LinkPages(pages, rules)
 
     def address_in(self, request: ToolRequest) -> PageAddress | None:
         """Return the page that a request is for. An index is whatever has pages below it."""
         path = request.url.partition("?")[0]
         parent, _, last = path.removesuffix("/").rpartition("/")
         root, name = index_root(parent), unquote(last)
+        known = self._known_indexes(request)
+        # `--find-links` may also name a page of an index, which the rules of its project apply to.
+        if request.url in request.context.link_pages and root not in known:
+            is_guarded = parent.endswith("/simple") and self._rules.has_any
+            if not is_guarded and index_root(path) not in self._defaults.roots:
+                return LinkPageAddress(request.url)
         if root is None or not is_valid_name(name):
             return None
-        known = self._known_indexes(request)
         if index_root(path) in known:
             # https://host/simple/ is the list of projects, not the page of a project "simple".
             return None
@@ -170,10 +193,9 @@ class RelayedPages:
             raise NotForPackages("only complete pages are cached")
         has_rules, client = self._has_rules(request, address), self._client(request, address)
         wanted = page_request(request.http, address.name, request.context.started)
+        choose_files = self.links.apply if address.name == LINKS else self._pages.filter
         try:
-            page = await self._pages.filter(
-                await self._get(request, address, wanted, client), wanted
-            )
+            page = await choose_files(await self._get(request, address, wanted, client), wanted)
         except IndexRefusal as refusal:
             if request.has_password_in(refusal.response):
                 raise NotForPackages("a redirect with a password is not cached") from None
@@ -263,6 +285,8 @@ class RelayedPages:
         return root if request.identity(root).is_verified else root + UNVERIFIED
 
     def _has_rules(self, request: ToolRequest, address: PageAddress) -> bool:
+        if address.name == LINKS:
+            return False
         return self._rules.concern(self._index_url(request, address), address.name)
 
     def _known_indexes(self, request: ToolRequest) -> set[str]:

@@ -5,8 +5,8 @@ request (target, Accept, User-Agent, login), connects as the tool would, and ret
 status and bytes. On the way it keeps pages and files, for outages and for the next time. This
 module decides who answers:
 
-    a page     `pages.py`
-    a file     `files.py`
+    a page     `pages.py`; one of --find-links also `link_pages.py`
+    a file     `files.py`; one that the command names by its URL also `direct_urls.py`
     JSON API   `json_api.py`
     the rest   gets the status PASS_THROUGH: the proxy asks the host itself. Blocked files never do.
 
@@ -33,6 +33,7 @@ from dpip.node.relay.errors import KnownFileFailed, NotForPackages, OtherSource
 from dpip.node.relay.files import RelayedFiles
 from dpip.node.relay.host_links import FOLLOWED_FILES, writes_no_lock
 from dpip.node.relay.json_api import RelayedJson
+from dpip.node.relay.link_pages import page_of_snapshots
 from dpip.node.relay.pages import RelayedPages
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
 from dpip.node.relay.tool_request import ToolRequest
@@ -40,6 +41,7 @@ from dpip.simple.names import project_from_filename
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.server import PageResponses, naming_outage, page_request
 from dpip.store.catalog.file_records import UNVERIFIED
+from dpip.store.catalog.url_contents import LINKS, release_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -113,7 +115,8 @@ class Relay:
                 return uncached_json(await self._plan(request.context))
             # Pages are stored when the node is idle, which it is not while it sends a file.
             resources(http).enter_context(self._own_pages.writes.answering())
-            return await self._answer_or_stand_in(request)
+            request = await self._pages.links.with_listing(request)
+            return await self._for_tools_cache(request, await self._answer_or_stand_in(request))
         except (NotForPackages, msgspec.DecodeError) as error:
             await self._rules.wait_until_loaded()
             filename = location.rstrip("/").rpartition("/")[2]
@@ -143,6 +146,16 @@ class Relay:
         is_guarded = self._rules.has_any or self._index.is_composed
         return found | {"file_origins": origins, "has_rules": found["has_routes"] or is_guarded}
 
+    async def _for_tools_cache(self, request: ToolRequest, response: Response) -> Response:
+        """Say how a tool may keep a file of which only its command has said that the URL has it."""
+        context = request.context
+        # The public index never replaces a file.
+        if context.is_direct and not self._defaults.is_public(request.location):
+            await self._files.direct_urls.limit_caching(request, response)
+        elif context.sha256 and not context.read_from:
+            response.headers["cache-control"] = "no-cache"
+        return response
+
     async def _answer_or_stand_in(self, request: ToolRequest) -> Response:
         """Answer a request; from a snapshot if nothing else can."""
         for source in self._index.named_sources.values():
@@ -161,18 +174,25 @@ class Relay:
             return response
 
     async def _stand_in_files(self, name: str) -> StandInFiles:
-        of_layers = [await layer.stand_in_files(name) for layer in self._index.layers]
-        return frozenset().union(*of_layers)
+        files: StandInFiles = frozenset()
+        for layer in self._index.layers:
+            # A page of --find-links may list any project.
+            for each in await layer.stand_in_names() if name == LINKS else [name]:
+                files |= await layer.stand_in_files(each)
+        return files
 
     async def _stand_in(self, request: ToolRequest) -> Response | None:
         """Return a page or a file of the snapshots, if they have it and its host is down."""
-        if name := project_from_filename(request.archive_name):
-            location = request.location
+        location, archive = request.location, request.archive_name
+        if request.context.is_direct:
+            archive = release_name(request.url)
+            location = f"{location.rpartition('/')[0]}/{archive}"
+        if name := project_from_filename(archive):
             files = await self._stand_in_files(name)
-            is_in_snapshot = any(filename == request.archive_name for filename, _ in files)
+            is_in_snapshot = any(filename == archive for filename, _ in files)
         elif address := self._pages.address_in(request):
-            location = self._location_at_upstream(address)
-            files = await self._stand_in_files(address.name)
+            name, location = address.name, self._location_at_upstream(address)
+            files = await self._stand_in_files(name)
             is_in_snapshot = bool(files)
         else:
             return None
@@ -182,6 +202,8 @@ class Relay:
         if not self._connections.is_down(request) and await health.accepts_connections():
             # The host is there, so its own answer counts, even if that is 404.
             return None
+        if name == LINKS:
+            return naming_outage(page_of_snapshots(files))
         return naming_outage(await self._own.answer(request.http, location, files))
 
     async def _for_named_source(self, http: Request, path: str) -> Response:
@@ -194,11 +216,17 @@ class Relay:
         return await (pages.project(http, name) if name else pages.root(http))
 
     async def _answer(self, request: ToolRequest) -> Response:
-        if (name := project_from_filename(request.archive_name)) is not None:
-            if self._is_own_file(request, name):
-                return await self._own_file(request)
+        name = project_from_filename(request.archive_name)
+        if name is not None and self._is_own_file(request, name):
+            return await self._own_file(request)
+        # The files of the public index are judged by their pages, however a command names them.
+        if request.context.is_direct and not (name and self._defaults.is_public(request.location)):
+            return await self._files.answer_direct(request, name or "")
+        if name is not None:
             return await self._files.answer(request, name)
         if (address := self._pages.address_in(request)) is not None:
+            if address.name == LINKS:
+                return await self._pages.answer(request, address)
             is_private = self._index.is_private(address.name)
             if is_private and not await self._pages.may_ask(request, address):
                 # The page is not from the index that the tool has asked, so its user is told.

@@ -423,6 +423,21 @@ class IndexClient:
                 )
             yield FileStream(body(response, url), start, size, _validators(_headers(response)))
 
+    async def is_unchanged(self, url: str, known: Validators) -> bool:
+        """Return whether a file still has its validators, of which it must have one.
+
+        Raises the errors of `open_file`.
+        """
+        # Not HEAD, for which signed links are not valid. Not If-Modified-Since, to which a host
+        # answers 304 after an older file has been put back.
+        headers = {"Accept-Encoding": "identity", "Range": "bytes=0-0"}
+        headers |= _conditions(Validators(known.etag))
+        async with ask(self._transport, url, headers, raw=True) as response:
+            if response.status == 304 and known.etag:
+                return True
+            _position(response, url)
+            return known != Validators() and _validators(_headers(response)) == known
+
     async def read(self, url: str, limit: int) -> bytes:
         """Return a small resource. Raises UpstreamInvalid if it exceeds `limit` bytes."""
 

@@ -1,0 +1,97 @@
+"""Archives that a command names by their URL, as in `lamp @ https://…`, and not on an index.
+
+With a hash, such a file is found like any other (`files.py`). Without one, nobody can vouch for it
+but its host: no page, no peer, and no lock file of an earlier command. So it is what that very URL
+has sent last (`store/catalog/url_contents.py`). Each time, the host is asked whether that has
+changed; only if it cannot be asked is the stored copy sent as it is.
+
+Tools have caches of their own, by URL. What the node has found by a hash must not stay in there
+unless the URL is known to have it: a lock file with a wrong hash would change later commands.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base.errors import DpipError
+from dpip.node.relay.errors import NotForPackages
+from dpip.simple.repository import NoResponse, UpstreamUnavailable
+from dpip.store.catalog.url_contents import last_content
+
+if TYPE_CHECKING:
+    from starlette.responses import Response
+
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
+    from dpip.node.relay.connections import ToolConnections
+    from dpip.node.relay.tool_request import ToolRequest
+    from dpip.simple.page import Validators
+
+
+class UsableCopy(NamedTuple):
+    """The stored archive of a URL. `is_stale`: its host could not be asked about it."""
+
+    sha256: str
+    is_stale: bool
+
+
+class DirectUrls:
+    """Knows what the URLs of archives have."""
+
+    def __init__(self, index: Index, pages: Pages, connections: ToolConnections) -> None:
+        self._index = index
+        self._catalog = pages.upstream.catalog
+        self._nearest = pages.nearest
+        self._connections = connections
+
+    async def usable_copy(self, request: ToolRequest) -> UsableCopy | None:
+        """Return the copy that answers a request without a hash; None if it takes a download.
+
+        Raises NotForPackages if the host refuses, so that the tool sees how.
+        """
+        last = last_content(self._catalog, request.url, is_verified=request.is_verified)
+        if last is None:
+            return None
+        stale = UsableCopy(last.sha256, is_stale=True)
+        if self._connections.is_down(request):
+            return stale
+        asking = asyncio.create_task(self._is_unchanged(request, last.validators))
+        try:
+            await self._connections.health(request).wait_for(asking, None)
+            if not asking.done():
+                return stale
+            return UsableCopy(last.sha256, is_stale=False) if asking.result() else None
+        except DpipError as error:
+            # A refused login is an UpstreamUnavailable too, but no temporary one.
+            is_temporary = isinstance(error, UpstreamUnavailable) and error.retry_after is not None
+            if is_temporary or isinstance(error, NoResponse):
+                return stale
+            raise NotForPackages(error.message) from None
+        finally:
+            asking.cancel()
+
+    async def _is_unchanged(self, request: ToolRequest, known: Validators) -> bool:
+        with self._connections.health(request).noting():
+            return await self._connections.files(request).is_unchanged(request.url, known)
+
+    async def limit_caching(self, request: ToolRequest, response: Response) -> None:
+        """Keep the tool from taking a file for that of its URL without asking again."""
+        etag = response.headers.get("etag", "").strip('"')
+        response.headers["cache-control"] = "no-cache"
+        if etag.startswith("url-"):
+            # The file is on its way from the URL. This ETag would also be that of the next one.
+            del response.headers["etag"]
+        elif etag and await self._may_be_from_elsewhere(request, etag.partition(".")[0]):
+            # uv installs from its cache without asking, whatever else a response says.
+            response.headers["cache-control"] = "no-store"
+
+    async def _may_be_from_elsewhere(self, request: ToolRequest, sha256: str) -> bool:
+        last = last_content(self._catalog, request.url, is_verified=request.is_verified)
+        if last is not None and last.sha256 == sha256:
+            return False
+        if self._catalog.is_stored(sha256):
+            return True
+        # It is still arriving: from its URL, unless the node has a team or peers.
+        has_team = any(source.url for source in self._index.named_sources.values())
+        return has_team or await self._nearest.has_peers()

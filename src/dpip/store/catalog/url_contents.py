@@ -1,0 +1,101 @@
+"""What is known about URLs that are no pages of an index: their last archive, or their links.
+
+The store is by hash, and a lock file may claim any hash for any URL. So the content of a URL is
+noted only when that very URL has sent every byte of it. The note has the host's validators, with
+which the node asks whether the content is still the same (`node/relay/direct_urls.py`).
+
+A page of `--find-links` is stored like the page of a project: as the only one of an index that has
+the page's URL.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import unquote, urljoin
+
+from dpip.base.http.urls import MAX_REDIRECTS, location_of, origin, without_credentials
+from dpip.simple.filenames import is_safe_filename, release_of
+from dpip.simple.page import Validators
+from dpip.store.catalog.file_records import UNVERIFIED
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+
+LINKS = "find_links"
+"""In place of a project's name, for a page of `--find-links`. No normalized name looks like it."""
+
+
+class UrlContent(NamedTuple):
+    """The archive that a URL has sent last, and the validators that came with it."""
+
+    sha256: str
+    validators: Validators
+
+
+def storable_url(url: str) -> str:
+    """Return a URL without its secrets. A query may be one, so only its hash is kept."""
+    location, mark, query = without_credentials(url).partition("#")[0].partition("?")
+    return f"{location}?{hashlib.sha256(query.encode()).hexdigest()}" if mark else location
+
+
+def url_digest(storable: str) -> str:
+    """Return a hash of a `storable_url` that does not depend on how a tool quotes its path."""
+    segments = [unquote(each) for each in location_of(storable).split("/")[1:]]
+    identity = json.dumps([origin(storable), segments, storable.partition("?")[2]])
+    return hashlib.sha256(identity.encode()).hexdigest()
+
+
+def note_content(catalog: Catalog, file: FileRecord, content: UrlContent) -> Future[None]:
+    """Note what the URL of a record has sent."""
+    value = [content.sha256, content.validators.etag, content.validators.last_modified]
+    key = _mark(file.url, is_verified=not file.index_url.endswith(UNVERIFIED))
+    return catalog.set_mark(key, json.dumps(value))
+
+
+def last_content(catalog: Catalog, url: str, *, is_verified: bool = True) -> UrlContent | None:
+    """Return what a URL has sent last, if that is still stored.
+
+    Only without `is_verified` does it count if it came without a check of the host's certificate.
+    """
+    for was_verified in dict.fromkeys((is_verified, True)):
+        if mark := catalog.get_mark(_mark(storable_url(url), is_verified=was_verified)):
+            sha256, etag, last_modified = json.loads(mark)
+            if catalog.is_stored(sha256):
+                return UrlContent(sha256, Validators(etag, last_modified))
+    return None
+
+
+def _mark(storable: str, *, is_verified: bool) -> str:
+    return f"url {url_digest(storable)}{'' if is_verified else UNVERIFIED}"
+
+
+def release_name(url: str) -> str:
+    """Return the name under which a snapshot lists the archive at a URL.
+
+    That is its own name if it says a project and a version. Others, such as `v1.0.tar.gz`, get a
+    project that is named after the URL: many repositories have a file of that name.
+    """
+    filename = unquote(location_of(url).rpartition("/")[2])
+    if is_safe_filename(filename) and release_of(filename):
+        return filename
+    suffix = ".zip" if filename.endswith(".zip") else ".tar.gz"
+    return f"url_{url_digest(storable_url(url))[:32]}-0{suffix}"
+
+
+def stored_links(catalog: Catalog, url: str, *, is_verified: bool = True) -> Catalog | None:
+    """Return the index that has a page of `--find-links`, after its redirects; None if none has."""
+    for _ in range(MAX_REDIRECTS):
+        index = catalog.for_index(url if is_verified else url + UNVERIFIED)
+        record = index.page_record(LINKS)
+        if record is None or not record.location:
+            return None if record is None or record.absent else index
+        try:
+            url = urljoin(url, record.location)
+        except ValueError:
+            return None
+    return None

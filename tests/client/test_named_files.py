@@ -1,0 +1,105 @@
+"""The URLs and hashes that dpip finds in the arguments and files of a command."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dpip.client.named_files import NamedFile, NamedFiles, named_files
+
+URL = "https://forge.example/lamp-1.0+cpu-py3-none-any.whl"
+TAG = "https://forge.example/lamp/tarball/main"
+HASH, OTHER = "a" * 64, "b" * 64
+HASHED, UNHASHED = NamedFile(HASH, is_direct=True), NamedFile("", is_direct=True)
+OF_INDEX = NamedFile(HASH, is_direct=False)
+NEIGHBOUR = f'[[package]]\nname = "desk"\nfiles = [{{hash = "sha256:{OTHER}"}}]\n'
+FILES = f'files = [\n    {{file = "lamp.whl", hash = "sha256:{HASH}"}},\n]\n'
+UV_LOCK = f"""{NEIGHBOUR}[[package]]
+source = {{ url = "{URL}" }}
+wheels = [{{ url = "{URL}", hash = "sha256:{HASH}" }}]
+{NEIGHBOUR}"""
+PROJECT = f'[tool.uv.sources]\nlamp = {{ url = "{URL}" }}'
+SCRIPT = f'# /// script\n# dependencies = ["lamp @ {URL}"]\n# ///\n'
+TABLE = f'hashes = {{ sha256 = "{HASH}" }}'
+OWN_TABLE = f'[packages.wheels.hashes]\nsha256 = "{HASH}"'
+PYLOCK = "pip install -r pylock.toml"
+CASES: dict[str, tuple[str, dict[str, str], NamedFile | None]] = {
+    "argument": (f"pip install {URL}", {}, UNHASHED),
+    "fragment": (f"pip install lamp@{URL}#sha256={HASH}", {}, HASHED),
+    "option": (
+        "pip install -r a.txt",
+        {"a.txt": f"lamp @ {URL} \\\n  --hash=sha256:{HASH}\ndesk --hash=sha256:{OTHER}"},
+        HASHED,
+    ),
+    "two options": (
+        "pip install -c a.txt",
+        {"a.txt": f"{URL} --hash=sha256:{HASH} --hash=sha256:{OTHER}"},
+        UNHASHED,
+    ),
+    "project": ("uv sync", {"pyproject.toml": PROJECT}, UNHASHED),
+    "project by path": ("pip install .[test]", {"pyproject.toml": PROJECT}, UNHASHED),
+    "script": ("uv run a.py", {"a.py": SCRIPT}, UNHASHED),
+    "code of a script": ("uv run a.py", {"a.py": f"print('{URL}')"}, None),
+    "uv.lock": ("uv sync", {"pyproject.toml": PROJECT, "uv.lock": UV_LOCK}, HASHED),
+    "renewed": ("uv sync -U", {"pyproject.toml": PROJECT, "uv.lock": UV_LOCK}, UNHASHED),
+    "named beside the lock": (f"uv add {URL}", {"uv.lock": UV_LOCK}, UNHASHED),
+    "not installed": ("uv pip install x", {"pyproject.toml": PROJECT, "uv.lock": UV_LOCK}, None),
+    "poetry.lock": (
+        "poetry install",
+        {"poetry.lock": f'[[package]]\n{FILES}[package.source]\ntype = "url"\nurl = "{URL}"\n'},
+        HASHED,
+    ),
+    "pdm.lock": (
+        "pdm sync",
+        {"pdm.lock": f'\ncontent_hash = "sha256:{OTHER}"\n[[package]]\nurl = "{URL}"\n{FILES}'},
+        HASHED,
+    ),
+    "Pipfile.lock": (
+        "pipenv sync",
+        {"Pipfile.lock": f'{{"lamp": {{"file": "{URL}", "hashes": ["sha256:{HASH}"]}}}}'},
+        HASHED,
+    ),
+    "pylock, archive": (
+        PYLOCK,
+        {"pylock.toml": f'[[packages]]\narchive = {{ url = "{URL}", {TABLE} }}'},
+        HASHED,
+    ),
+    "pylock by uv": (
+        PYLOCK,
+        {"pylock.toml": f'[[packages]]\n{{ url = "{URL}", size = 1, {TABLE} }}'},
+        OF_INDEX,
+    ),
+    "pylock by pip": (
+        PYLOCK,
+        {"pylock.toml": f'[[packages]]\nurl = "{URL}"\n{OWN_TABLE}'},
+        OF_INDEX,
+    ),
+    "pylock, hash of the next file": (
+        PYLOCK,
+        {"pylock.toml": f'[[packages]]\n{{ url = "{URL}" }}, {{ hashes = {{ sha256 = "{OTHER}"'},
+        None,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_what_a_command_says_about_a_url(name: str, tmp_path: Path) -> None:
+    command, files, expected = CASES[name]
+    for filename, text in files.items():
+        (tmp_path / filename).write_text(text)
+    found = named_files(command.split(), tmp_path, {})
+    assert found.get(URL.replace("+", "%2B")) == expected
+    assert found.origins == ({"https://forge.example"} if expected else set())
+
+
+def test_any_url_after_a_name_is_an_archive_but_no_repository(tmp_path: Path) -> None:
+    command = ["pip", "install", f"lamp @ {TAG}", "desk @ git+https://git.example/desk"]
+    found = named_files(command, tmp_path, {})
+    assert (found.get(TAG), found.origins) == (UNHASHED, {"https://forge.example"})
+
+
+def test_pages_of_links_have_no_secrets() -> None:
+    found = NamedFiles()
+    found.add_link_pages(["https://me:pass@a.example:443/x", "https://b.example/?key", "./a", URL])
+    assert (found.link_pages, found.get(URL)) == (("https://a.example/x",), UNHASHED)
