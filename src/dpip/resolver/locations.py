@@ -31,6 +31,11 @@ def file_url(path: str | Path) -> str:
     return Path(os.path.abspath(path)).as_uri()  # noqa: PTH100 - `resolve` would follow links
 
 
+def is_web_url(url: str) -> bool:
+    """Return whether a URL can be downloaded as it is: it is no repository, and has no variable."""
+    return url.startswith(("http://", "https://")) and "${" not in url
+
+
 def relative_path(path: Path, folder: Path) -> str:
     """Return a path as seen from a folder, such as `./lib`; absolute if it is on another drive."""
     try:

@@ -10,12 +10,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.resolver.fetch import page_parser
+from dpip.resolver.fetch.find_links import is_file_of
 from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.metadata.direct_url import archive_at
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.resolver.metadata.sdist import UnbuiltSdistReader, static_metadata
+from dpip.resolver.names import version
 from dpip.resolver.resolve import run_session
 from dpip.resolver.search.candidates import Candidates
-from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.facts import ProjectPage, Requirement
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
 
 if TYPE_CHECKING:
@@ -30,14 +33,17 @@ if TYPE_CHECKING:
         Dependencies,
         FactRequest,
         Facts,
-        ProjectPage,
     )
     from dpip.resolver.search.request import FormatControl
     from dpip.resolver.search.result import Impossible, Solution
+    from dpip.simple.model import File
 
 __all__ = [
     "StoredProjectPage",
+    "archive_at",
     "dependencies_in",
+    "is_file_of",
+    "linked_project",
     "locked_file",
     "metadata_without_build",
     "solve_stored",
@@ -92,6 +98,24 @@ class StoredProjectPage:
         """Return the project with only some of its `rows`, and the versions that these have."""
         page = self._page
         return page_parser.project(page_parser.group(rows, page.name, page.base, page.index))
+
+
+def linked_project(
+    name: str, linked: Iterable[File], listed: ProjectPage | None = None
+) -> ProjectPage | None:
+    """Return a project with its files among those of --find-links; None if it has no file at all.
+
+    If the index has `listed` a file with the same name, that one is kept.
+    """
+    rows = [page_parser.row_of(file) for file in linked if is_file_of(file.filename, name)]
+    if not rows:
+        return listed
+    by_version: dict[str, dict[str, CandidateFile]] = {}
+    for page in filter(None, (page_parser.project(page_parser.group(rows, name, "", "")), listed)):
+        for number, files in zip(page.versions, page.files, strict=True):
+            by_version.setdefault(number, {}).update({file.filename: file for file in files})
+    versions = tuple(sorted(by_version, key=version, reverse=True))
+    return ProjectPage(name, versions, [tuple(by_version[each].values()) for each in versions])
 
 
 def metadata_without_build(path: Path, file: CandidateFile) -> bytes:

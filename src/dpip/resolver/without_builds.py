@@ -1,8 +1,9 @@
 """Reads what a project needs from indexes, for commands that never run its code.
 
 What lies in the project is not asked of an index: a local folder or wheel is replaced by its
-dependencies, and its name is excluded. No URL is opened. Variables may be secrets, so they are not
-expanded.
+dependencies, and its name is excluded. No URL is opened: an archive on the web stays among the
+requirements if the caller wants it, and a repository never does. Variables may be secrets, so they
+are not expanded.
 
 This is part of the resolver's interface. Such commands also find here `read_lock`, for the lock
 files of other tools, and `BuildSystem`, for what a pyproject.toml says about its build.
@@ -24,7 +25,7 @@ from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.read_locks import LockedPackage
 from dpip.resolver.formats.read_locks import read as read_lock
-from dpip.resolver.locations import file_url, without_password
+from dpip.resolver.locations import file_url, is_web_url, without_password
 from dpip.resolver.markers import algebra
 from dpip.resolver.metadata import core_metadata, records
 from dpip.resolver.metadata.isolated_build import BuildSystem
@@ -54,6 +55,7 @@ __all__ = [
     "LockedPackage",
     "archive_build_requires",
     "build_requires",
+    "not_fetched",
     "read_everything",
     "read_lock",
 ]
@@ -72,13 +74,13 @@ HOOK_REQUIRES = {
 
 
 def read_everything(
-    path: Path, files: ProjectFiles, target: Target | None
+    path: Path, files: ProjectFiles, target: Target | None, *, with_archives: bool = False
 ) -> list[tuple[Inputs, list[Path]]]:
     """Return what a file requires of indexes, and the local projects that an install builds.
 
     The first element has all extras and groups of a project. One for each of them follows, because
     they may exclude each other. Without a target, all environments count. Errors of single lines
-    are in `Inputs.problems`; others raise UsageError.
+    are in `Inputs.problems`; others raise UsageError. `with_archives` keeps the URLs of archives.
     """
     parts: list[tuple[list[str], list[str]]] = [([], [])]
     if is_project(path):
@@ -103,8 +105,16 @@ def read_everything(
         for group in groups:
             reader.add_group(str(path.with_name(pyproject.PROJECT_FILE)), group)
         inputs = reader.finish()
-        found.append((inputs, _LocalPackages(reader, directory, target).replace()))
+        local = _LocalPackages(reader, directory, target, with_archives=with_archives)
+        found.append((inputs, local.replace()))
     return found
+
+
+def not_fetched(url: str, *, is_git: bool = False) -> str:
+    """Return why a package at a URL that is no archive on the web is left out."""
+    if is_git or url.startswith("git+"):
+        return f"{without_password(url)} is a git repository, which dpip does not store"
+    return f"{without_password(url)} is not from an index"
 
 
 def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
@@ -134,7 +144,10 @@ def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, 
 class _LocalPackages:
     """Takes the requirements that are not for an index out of what a reader has found."""
 
-    def __init__(self, reader: ProjectReader, directory: Path, target: Target | None) -> None:
+    def __init__(
+        self, reader: ProjectReader, directory: Path, target: Target | None, *, with_archives: bool
+    ) -> None:
+        self.with_archives = with_archives
         self.reader, self.inputs, self.target = reader, reader.inputs, target
         self.seen: set[tuple[str, tuple[str, ...]]] = set()
         self.folders: dict[Path, None] = {}
@@ -163,16 +176,22 @@ class _LocalPackages:
                 inputs.problems.append(error.message)
                 if isinstance(error, DynamicProject):
                     inputs.dynamic.append(error.message)
-        direct = [
-            each.name for each in inputs.sources if not each.index and self._applies(each.marker)
-        ]
+        left_out = [each for each in inputs.sources if not (each.index or self._keeps(each.url))]
+        direct = [each.name for each in left_out if self._applies(each.marker)]
         inputs.excluded = sorted({*inputs.excluded, *direct} - {""})
-        inputs.sources = [each for each in inputs.sources if each.index]
+        inputs.sources = [each for each in inputs.sources if each not in left_out]
         inputs.requirements = kept
         # The resolver would open their URLs.
         for listed in (inputs.constraints, inputs.overrides):
-            listed[:] = (each for each in listed if not each.requirement.url)
+            listed[:] = (
+                each
+                for each in listed
+                if not each.requirement.url or self._keeps(each.requirement.url)
+            )
         return list(self.folders)
+
+    def _keeps(self, url: str) -> bool:
+        return self.with_archives and is_web_url(url)
 
     def _applies(self, marker: str) -> bool:
         return self.target is None or self.target.matches(marker)
@@ -193,7 +212,7 @@ class _LocalPackages:
             inputs.not_on_index.append(f"{source.origin}: {wanted.name}: {source.problem}")
             return True
         url = url or (source.url if source else self._take_wheel(wanted))
-        if not url:
+        if not url or self._keeps(url):
             return False
         inputs.excluded.append(wanted.name)
         if (url, wanted.extras) not in self.seen:
@@ -208,7 +227,7 @@ class _LocalPackages:
         elif url.startswith("file:") and wheel_name(path_of(url).name) and path_of(url).is_file():
             self._add_wheel(path_of(url), given)
         else:
-            self.inputs.not_on_index.append(f"{without_password(written)} is not from an index")
+            self.inputs.not_on_index.append(not_fetched(written, is_git=url.startswith("git+")))
 
     def _take_wheel(self, wanted: Requirement) -> str:
         """Return the URL of the newest wheel in --find-links that meets a requirement, or ""."""

@@ -117,9 +117,12 @@ def test_requirements_files_with_what_they_include(tmp_path: Path) -> None:
     write(tmp_path / "lib/pyproject.toml", '[project]\nname = "lib"\ndependencies = ["deep"]')
     text = "-r base.txt\n-c limits.txt\n-e ./lib\nhttps://files.example/x-1.tar.gz\n"
     found = needs(tmp_path, "requirements.txt", text)
-    assert names(found) == [["setuptools>=40.8.0", "wheel"], ["deep", "web==1.0"]]
+    assert names(found) == [
+        ["setuptools>=40.8.0", "wheel"],
+        [" @ https://files.example/x-1.tar.gz", "deep", "web==1.0"],
+    ]
     assert [str(each.requirement) for each in found.requests[1][0].constraints] == ["other<2"]
-    assert found.problems == ["https://files.example/x-1.tar.gz is not from an index"]
+    assert found.problems == []
 
 
 def test_paths_mean_the_same_from_the_folder_above(
@@ -343,7 +346,7 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
         (LOCKED, "UV_PYTHON", "the variable UV_PYTHON is not read"),
         (LOCKED, "UV_NO_BINARY", "the variable UV_NO_BINARY is not read"),
         ({"requirements.txt": "web"}, "PIP_CONSTRAINT", "the variable PIP_CONSTRAINT is not read"),
-        ({"requirements.txt": "-f https://links.example\nweb"}, "", "links.example is not read"),
+        ({"requirements.txt": "-f https://links.example?a\nweb"}, "", "links.example is not read"),
         (LOCKED | {"pyproject.toml": APP.replace("web", "web>1")}, "", "the lock file lacks web>1"),
         (LOCKED | WITH_EXTRA, "", "the lock file lacks web[fast-io]"),
         (WITH_EXTRA | {"uv.lock": UV_LOCK_WITH_EXTRA}, "", ""),

@@ -15,7 +15,8 @@ from typing import Any
 import pytest
 from tests import programs
 from tests.docs.tutorial import UNSHARE
-from tests.features.prefetch.test_prefetch import add_source
+from tests.features.prefetch.test_prefetch import add_source, prefetch
+from tests.features.prefetch.test_urls import UNKNOWN_BACKEND, Forge, install, installed
 from tests.ipfs import kubo
 from tests.node import installers
 from tests.node.nodes import dpip, node
@@ -68,7 +69,9 @@ def locked_project(folder: Path, text: str, variables: dict[str, str]) -> Path:
     return folder
 
 
-def sync_without_a_network(project: Path, *uses: str, before: str = "true") -> None:
+def sync_without_a_network(
+    project: Path, *uses: str, before: str = "true", after: str = "true"
+) -> None:
     """Run `dpip index use` and `uv sync` with a new home, in a namespace with loopback alone."""
     programs.require("unshare")
     if subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode:
@@ -79,6 +82,7 @@ def sync_without_a_network(project: Path, *uses: str, before: str = "true") -> N
         {before}
         dpip index use "${{@:2}}"
         dpip run -- "$1" sync --locked --no-cache
+        {after}
     """
     words = ["bash", "-ec", steps, "bash", str(programs.require("uv")), *uses]
     environ = {
@@ -157,6 +161,84 @@ def test_a_lock_with_other_indexes_and_a_cutoff(index: FixtureIndex, tmp_path: P
     sync_without_a_network(project, str(file), "--include-private")
     for name in ("secret", "source"):
         assert installers.imported(project, name) == "1.0"
+
+
+def test_a_project_with_other_indexes_urls_and_links(index: FixtureIndex, tmp_path: Path) -> None:
+    """The forge and the index of CPU builds are public; the index of CUDA builds is not listed."""
+    home, file = tmp_path / "home", tmp_path / "project.car"
+    with Forge() as forge, FixtureIndex() as cpu, FixtureIndex() as cuda:
+        cpu.add("tensors", wheel("tensors", "2.0+cpu"))
+        cuda.add("tensors", wheel("tensors", "2.0+cu12"))
+        text = PROJECT.replace('"demo", "source"', '"tensors", "model", "source", "linked"')
+        text += f"""
+            [tool.uv]
+            find-links = ["{forge.links}"]
+            index = [
+              {{name = "builds", url = "{cpu.url}", explicit = true}},
+              {{url = "{index.url}", default = true}},
+            ]
+            [tool.uv.sources]
+            tensors.index = "builds"
+            model.url = "{forge.model}"
+            source.url = "{forge.tag}"
+        """
+        project = locked_project(tmp_path / "project", text, {})
+        wanted = f"-i {cuda.url}\ntensors\nmodel @ {forge.model}\nsource @ {forge.tag}\n"
+        (project / "cuda.txt").write_text(f"--extra-index-url {index.url}\n{wanted}")
+        words = ("-r", project / "uv.lock", "-r", project / "cuda.txt", "-o", file)
+        with node(home, "--index-url", index.url, DPIP_PUBLIC_HOSTS=f"{forge.origin},{cpu.origin}"):
+            [answer] = prefetch(home, project, code=1)["projects"]
+            assert (answer["missing"], answer["unknown"]) == ([], [UNKNOWN_BACKEND])
+            assert publish(home, *words[:2])["private_root"] is None
+            refused = dpip("index", "publish", *map(str, words), DPIP_HOME=str(home))
+            assert "from another index: tensors\n" in refused.stderr
+            made = publish(home, *words, "--include-private")
+    assert {name.partition("-py3")[0] for name in made["files"] if name.endswith(".whl")} == {
+        *("tensors-2.0+cpu", "tensors-2.0+cu12", "model-1.0", "linked-1.0"),
+        *("needed-2.0", "source_backend-1.0"),
+    }
+    by_pip = "dpip run -- $UV_PYTHON -m pip install --retries 0 --target by-pip -r cuda.txt"
+    sync_without_a_network(project, str(file), "--include-private", after=by_pip)
+    for name, version in {"tensors": "2.0+cpu", "model": "1.0", "source": "1.0"}.items():
+        assert installers.imported(project, name) == version
+    assert {path.stem for path in project.glob("by-pip/*.dist-info")} == {
+        *("tensors-2.0+cu12", "model-1.0", "needed-2.0", "source-1.0")
+    }
+
+
+def test_two_builds_with_one_file_name(index: FixtureIndex, tmp_path: Path) -> None:
+    home, file, projects = tmp_path / "home", tmp_path / "both.car", {}
+    with FixtureIndex() as cpu, FixtureIndex() as cuda, node(home, "--index-url", index.url):
+        for name, builds in {"cpu": cpu, "cuda": cuda}.items():
+            builds.add("tensors", wheel("tensors", "2.0", files={f"for_{name}.py": b""}))
+            text = PROJECT.replace('"demo", "source"', '"tensors"')
+            text += f'[[tool.uv.index]]\nurl = "{builds.url}"\ndefault = true\n'
+            projects[name] = locked_project(tmp_path / name, text, {})
+        locks = (word for each in projects.values() for word in ("-r", each / "uv.lock"))
+        publish(home, *locks, "-o", file, "--include-private")
+    for name, project in projects.items():
+        sync_without_a_network(project, str(file), "--include-private")
+        assert [path.stem for path in project.glob(".venv/**/for_*.py")] == [f"for_{name}"]
+
+
+def test_a_file_of_an_unlisted_host_is_private(index: FixtureIndex, tmp_path: Path) -> None:
+    home, wanted = tmp_path / "home", tmp_path / "requirements.txt"
+    other, file = tmp_path / "other", tmp_path / "project.car"
+    with Forge() as forge, node(home, "--index-url", index.url):
+        wanted.write_text(f"model @ {forge.model}\n")
+        refused = dpip("index", "publish", "-r", str(wanted), DPIP_HOME=str(home))
+        assert (refused.returncode, refused.stdout) == (2, "")
+        assert "by URL or from another index: model\n" in refused.stderr
+        wanted.write_text("theme @ git+https://git.example/theme\n")
+        refused = dpip("index", "publish", "-r", str(wanted), DPIP_HOME=str(home))
+        assert "git.example/theme is a git repository" in refused.stderr
+        wanted.write_text(f"-i {index.url}\nmodel @ {forge.model}\nsource @ {forge.tag}\n")
+        publish(home, "-r", wanted, "-o", file, "--include-private")
+    used = dpip("index", "use", str(file), "--include-private", DPIP_HOME=str(other))
+    assert used.returncode == 0, used.stderr
+    with node(other, "--index-url", index.url, "--offline"):
+        install("uv", other, tmp_path / "target", "-r", str(wanted))
+    assert installed(tmp_path / "target") == {"model-1.0", "needed-2.0", "source-1.0"}
 
 
 def test_the_cid_is_that_of_the_files_whatever_the_index(

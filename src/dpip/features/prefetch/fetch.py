@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -79,7 +80,7 @@ def prefetch(
         closing(PrefetchClient(node, proxy, logins, reading, loading)) as client,
         stored_packages(settings.home, relayed, upstream) as stored,
     ):
-        planner = Planner(stored, client)
+        planner, began = Planner(stored, client), time.time()
         # What a build needs is known only when its source archive is here.
         while True:
             plans = [planner.plan(task) for task in tasks]
@@ -108,6 +109,9 @@ def prefetch(
         if dry_run:
             result.files = missing
         else:
+            # An archive at a URL may have been downloaded by the planner, for its dependencies.
+            arrived = stored.indexes.urls.stored_since(files.values(), began)
+            result.files = list({file.url: file for file in (*arrived, *result.files)}.values())
             # `uv add` and `poetry add` resolve for all environments.
             client.store_metadata(
                 {file for task in tasks for file in planner.other_wheels(task.needs)}

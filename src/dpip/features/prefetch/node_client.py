@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
-from dpip.base.http.transport import Request
+from dpip.base.http.transport import Request, get
 from dpip.base.threads import in_parallel
 from dpip.features.prefetch.stored_packages import (
     OWN,
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
+MAX_LINK_PAGE = 256 * 2**20
 MAX_TRANSFERS = 8
 ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
@@ -82,14 +83,18 @@ class PrefetchClient:
         user, password = (quote(part, safe="") for part in self._logins[index])
         return index.replace("://", f"://{user}:{password}@", 1)
 
-    def resolver(self, indexes: tuple[str, ...], sources: tuple[str, ...] = ()) -> Resolver:
+    def resolver(
+        self, indexes: tuple[str, ...], sources: tuple[str, ...] = (), links: tuple[str, ...] = ()
+    ) -> Resolver:
         """Return a resolver that reads indexes through the node, and builds nothing.
 
         It has the logins of these and of `sources` only: it sends a login to all of its host.
+        `links` are pages of --find-links.
         """
-        if (indexes, sources) not in self._resolvers:
+        if (indexes, sources, links) not in self._resolvers:
             config = IndexConfig(
                 tuple(map(self._with_login, indexes)),
+                find_links=links,
                 logins=tuple(map(self._with_login, sources)),
                 # Every page must be requested, so that the node stores it.
                 refresh=True,
@@ -97,10 +102,21 @@ class PrefetchClient:
                 may_build=False,
             )
             # A cache of its own would hide from the node which pages are needed.
-            self._resolvers[indexes, sources] = Resolver(
+            self._resolvers[indexes, sources, links] = Resolver(
                 config, ResolveCache(None), Path(default_directory()), time.time(), self._reading
             )
-        return self._resolvers[indexes, sources]
+        return self._resolvers[indexes, sources, links]
+
+    def add_direct_url(self, url: str, sha256: str = "") -> None:
+        """Let the node keep the archive at a URL once it is requested."""
+        self._proxy.add_direct_url(url, sha256)
+
+    def store_link_page(self, url: str) -> None:
+        """Let the node store a page of --find-links, if it can."""
+        self._proxy.add_link_pages([url])
+        with suppress(DpipError):
+            get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_LINK_PAGE)
+        self.wait_for_pages()
 
     def wait_for_pages(self) -> None:
         """Wait until the catalog has the pages that were read."""
@@ -119,7 +135,7 @@ class PrefetchClient:
     def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
         """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
         self._proxy.add_file_hosts(wheels)
-        readers = {file: self.resolver((file.index,)).metadata for file in wheels}
+        readers = {file: self.resolver((file.index or OWN,)).metadata for file in wheels}
 
         def read(file: CandidateFile) -> None:
             # Installs do not need these wheels.
@@ -132,7 +148,7 @@ class PrefetchClient:
         """Let the node download files; return the errors."""
         total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
         self._proxy.add_file_hosts(files)
-        transports = {file: self.resolver((file.index,)).transport for file in files}
+        transports = {file: self.resolver((file.index or OWN,)).transport for file in files}
 
         def fetch(file: CandidateFile) -> str:
             error = ""

@@ -3,10 +3,11 @@
 With a node, `Planner` reads the pages of the index; without one it sees only what the home has, as
 an offline node does. So `dpip prefetch` and its `--check` choose by the same code.
 
-A locked package needs only its page, from which one file is chosen. Requirements without a lock
-file are resolved. If a chosen file is a source archive, the install will build it, and the
-requirements of that build are resolved in turn. They are written inside the archive, so a plan is
-complete only once its source archives are stored; `fetch.py` plans again after each download.
+A locked package needs only its page, from which one file is chosen, or its URL. Requirements
+without a lock file are resolved. If a chosen file is a source archive, the install will build it,
+and the requirements of that build are resolved in turn. They are written inside the archive, so a
+plan is complete only once its source archives are stored; `fetch.py` plans again after each
+download.
 
 Nothing here raises for a single package, because the others are still worth fetching. A *problem*
 is what the install is known to lack. A *doubt* is a reason why the tool may need more than the plan
@@ -27,7 +28,7 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import Version
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, without_credentials
 from dpip.features.prefetch.build_needs import BuildNeeds
 from dpip.features.prefetch.node_client import in_one_line
 from dpip.features.prefetch.stored_packages import (
@@ -46,8 +47,8 @@ from dpip.resolver.search.facts import (
     Requirement,
     UnavailableFact,
 )
-from dpip.resolver.stored import locked_file, solve_stored
-from dpip.resolver.without_builds import LockedPackage
+from dpip.resolver.stored import archive_at, linked_project, locked_file, solve_stored
+from dpip.resolver.without_builds import LockedPackage, not_fetched
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -78,13 +79,17 @@ class Planner:
         self._stored = stored
         self._node = node
         self._solved: dict[Any, Solution | str] = {}
+        self._asked_for_links: set[str] = set()
 
     def plan(self, task: InstallTask) -> Plan:
         """Return the files for a project, with those of builds if source archives are stored."""
         needs, plan = task.needs, Plan(problems=[*task.needs.problems], doubts=[*task.needs.doubts])
         settings = needs.uv_settings
         formats = FormatControl(frozenset(settings.no_binary), frozenset(settings.only_binary))
-        for package, page in self._pages(needs.locked, needs):
+        plan.doubts += filter(None, map(self._read_links, needs.link_pages))
+        for package in (each for each in needs.locked if each.is_archive):
+            plan.files.add(self._archive_of(package))
+        for package, page in self._pages([x for x in needs.locked if not x.is_archive], needs):
             found = page if isinstance(page, str) else _choose(package, page, task.target, formats)
             if isinstance(found, str):
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {found}")
@@ -101,7 +106,7 @@ class Planner:
             for alternatives in waiting:
                 pins = self._add_solution(alternatives, indexes, plan)
                 # A package with a source is looked for there alone.
-                names |= {pin.name for pin in pins if not pin.written}
+                names |= {pin.name for pin in pins if not (pin.written or pin.url)}
                 plan.doubts += needs.beyond_linked(_required_by(pins, task.target))
                 # The last request is that of the project; those before it are for builds.
                 if needs.universal is not None and needs.requests[-1:] == [alternatives]:
@@ -118,6 +123,24 @@ class Planner:
                 self._build(file, task, plan, is_locked=file in locked)
                 for file in by_filename(sources)
             ]
+
+    def _read_links(self, url: str) -> str:
+        """Read a page of --find-links; return a doubt if it is not stored."""
+        if self._node is not None and url not in self._asked_for_links:
+            self._asked_for_links.add(url)
+            self._node.store_link_page(url)
+        if self._stored.indexes.urls.links_on(url) is None:
+            return f"--find-links {without_credentials(url)} is not stored"
+        return ""
+
+    def _archive_of(self, package: LockedPackage) -> CandidateFile:
+        """Return the file of a package that is locked by its URL."""
+        file = archive_at(package.url)
+        if len(package.hashes) == 1 and not file.sha256:
+            file = replace(file, sha256=package.hashes[0].removeprefix("sha256:"))
+        if self._node is not None:
+            self._node.add_direct_url(file.url, file.sha256 or "")
+        return file
 
     def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
         """Yield a wheel of each release that is locked for other environments only.
@@ -147,7 +170,9 @@ class Planner:
             # It stands for upstream, which must not be asked before the other indexes as well.
             last = next(filter(stored.indexes.is_upstream, relayed), OWN)
         first = dict.fromkeys(url for url in relayed if url != last)
-        return IndexOrder((*first, last), has_other_sources=needs.is_for_pip and last != OWN)
+        has_other_sources = needs.is_for_pip and last != OWN
+        links = tuple(needs.link_pages)
+        return IndexOrder((*first, last), has_other_sources, links, needs.has_only_links)
 
     def _newer_than_linked(
         self, task: InstallTask, formats: FormatControl
@@ -175,6 +200,8 @@ class Planner:
 
         uv fails if an index does not answer, even if that could only have said "not found".
         """
+        if indexes.has_only_links:
+            return
         # For a routed name, the node answers without asking the tool's indexes.
         names = [name for name in names if self._stored.routes.source_of(name) == DEFAULT_SOURCE]
         if self._node is not None:
@@ -211,19 +238,33 @@ class Planner:
         self, packages: Sequence[LockedPackage], needs: Needs
     ) -> Iterator[tuple[LockedPackage, ProjectPage | str]]:
         """Yield locked packages with their pages, or why there is none."""
-        indexes = {each: self._indexes(needs, each.index) for each in packages if not each.url}
+        linked = {each: self._linked_page(each, needs) for each in packages if not each.url}
+        indexes = {each: self._indexes(needs, each.index) for each in linked if not linked[each]}
         if self._node is not None:
             for package, each in indexes.items():
                 self._node.resolver(each.urls).facts.prefetch([package.name])
         for package in packages:
             if package.url:
-                page: ProjectPage | UnavailableFact = self._stored.direct(package.url)
+                # Of the version control systems, uv, poetry and pdm lock only git.
+                is_git = "${" not in package.url and not package.is_archive
+                yield package, not_fetched(package.url, is_git=is_git)
+                continue
+            page: ProjectPage | UnavailableFact
+            if found := linked[package]:
+                page = found
             elif self._node is not None:
                 page = self._node.page(package.name, indexes[package].urls)
             else:
                 index = self._stored.only(indexes[package]).for_project(package.name)
                 page = index.listed(package.name)
             yield package, page.detail if isinstance(page, UnavailableFact) else page
+
+    def _linked_page(self, package: LockedPackage, needs: Needs) -> ProjectPage | None:
+        """Return the files of a package, if its lock file has it from a page of --find-links."""
+        for url in needs.link_pages:
+            if index_root(url) == index_root(package.index):
+                return linked_project(package.name, self._stored.indexes.urls.links_on(url) or ())
+        return None
 
     def _build(
         self, file: CandidateFile, task: InstallTask, plan: Plan, *, is_locked: bool
@@ -297,7 +338,11 @@ class Planner:
             replace(source, index=node.url_of(index)) if source.index else source
             for source, index in zip(request.sources, named, strict=True)
         )
-        resolver = node.resolver(indexes.urls, sources=named)
+        given = (*request.requirements, *request.constraints, *request.overrides)
+        for url in (*(each.requirement.url for each in given), *(each.url for each in sources)):
+            node.add_direct_url(url)
+        urls = () if indexes.has_only_links else indexes.urls
+        resolver = node.resolver(urls, sources=named, links=indexes.link_pages)
         return resolver.solve(replace(request, sources=sources), with_hints=False)
 
     def _solve(self, request: ResolveRequest, indexes: IndexOrder) -> Solution | str:

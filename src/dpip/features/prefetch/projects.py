@@ -115,6 +115,10 @@ class Needs:
     """Indexes that are only for the packages that have them as their source."""
     extra_index_urls: set[str] = field(default_factory=set)
     """Those of the `indexes` that the project's own files name as extra indexes."""
+    link_pages: list[str] = field(default_factory=list)
+    """The URLs in --find-links."""
+    has_only_links: bool = False
+    """Whether the tool asks no index besides those pages."""
     linked: list[tuple[Requirement, str]] = field(default_factory=list)
     """Requirements with the version of a wheel in --find-links. Tools ask the indexes too."""
     logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
@@ -382,7 +386,7 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
     needs.locked += lock.packages
     needs.others += lock.others
-    needs.doubts += _unread(needs.uv_settings)
+    _add_settings(needs.uv_settings, needs)
     needs.doubts += (f"the build of {name} may fetch more" for name in lock.source_archives)
     # These lock files do not list the project itself, which their tools build and install.
     own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
@@ -414,7 +418,7 @@ def _from_other_sources(project: ProjectFolder, needs: Needs) -> Iterator[str]:
         if any(not each.marker for each in own):
             urls = [each.index for each in own]
         elif has_own_default:
-            urls = [each.url for each in declared]
+            urls = [*(each.url for each in declared), *needs.link_pages]
         else:
             continue
         if package.index and index_root(package.index) not in map(index_root, urls):
@@ -456,10 +460,17 @@ def _not_locked(
             yield f"the lock file lacks {wanted.name}[{','.join(lacking)}]"
 
 
-def _unread(inputs: Inputs) -> list[str]:
-    """Return a doubt for each setting that the reader has not obeyed, or that needs a URL."""
-    pages = [without_credentials(each) for each in inputs.find_links if "://" in each]
-    return [*inputs.warnings, *(f"--find-links {url} is not read" for url in pages)]
+def _add_settings(inputs: Inputs, needs: Needs) -> None:
+    """Add the pages of --find-links, and a doubt for each setting that is not obeyed."""
+    needs.doubts += inputs.warnings
+    for url in (each for each in inputs.find_links if "://" in each):
+        needs.has_only_links = inputs.no_index
+        # The node keeps no page with a query.
+        if index_root(url) and "${" not in url and "?" not in url:
+            needs.link_pages.append(url)
+        else:
+            shown = without_credentials(url).partition("?")[0]
+            needs.doubts.append(f"--find-links {shown} is not read")
 
 
 def _installed(folder: Path) -> Iterator[LockedPackage]:
@@ -500,7 +511,7 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     if is_project(path) and _is_package(path, files):
         _add_build(path.parent.absolute(), files, target, needs)
     try:
-        parts = read_everything(path, files, target)
+        parts = read_everything(path, files, target, with_archives=True)
     except DynamicProject as error:
         needs.doubts.append(error.message)
         return
@@ -511,7 +522,8 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
         needs.universal = ",".join(everything.requires_python.values())
     needs.problems += [each for each in everything.problems if each not in everything.dynamic]
     needs.problems += everything.not_on_index
-    needs.doubts += [*everything.dynamic, *_unread(everything)]
+    needs.doubts += everything.dynamic
+    _add_settings(everything, needs)
     if not everything.no_index:
         needs.linked = everything.linked
         given = (each.requirement for each in (*everything.requirements, *everything.constraints))

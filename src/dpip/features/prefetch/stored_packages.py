@@ -1,7 +1,8 @@
 """The packages that a home has, read as an index: what `planner.py` plans with.
 
 Each extra index has pages of its own. An index is named by its URL, and the node's own index by
-`OWN`. One URL may have pages in several places, see `StoredIndexes`.
+`OWN`. One URL may have pages in several places, see `StoredIndexes`. Archives by URL and from pages
+of --find-links belong to no index: `StoredUrls` has them.
 """
 
 from __future__ import annotations
@@ -11,7 +12,9 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import urljoin
+from urllib.parse import urljoin, urlsplit
+
+from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import (
@@ -21,10 +24,11 @@ from dpip.base.http.pip_config import (
     public_index,
     user_environment,
 )
-from dpip.base.http.urls import index_root, location_of, origin, without_credentials
+from dpip.base.http.urls import index_root, location_of, origin
 from dpip.client import control
 from dpip.client.installed_archives import import_cached, pip_cache
 from dpip.client.ipc.process import read_record
+from dpip.client.named_files import as_requested
 from dpip.client.project_indexes import MAX_INDEXES
 from dpip.features.guard.catalogs import Guards
 from dpip.features.guard.policy import Guard, GuardPolicy
@@ -34,20 +38,32 @@ from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.search.facts import (
     CandidateFile,
+    DirectReference,
     ProjectPage,
     UnavailableFact,
     split_page_key,
 )
 from dpip.resolver.stored import (
     StoredProjectPage,
+    archive_at,
     dependencies_in,
+    is_file_of,
+    linked_project,
     metadata_without_build,
     static_metadata,
 )
+from dpip.resolver.without_builds import not_fetched
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.file_records import UNVERIFIED
+from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, OWNER_URLS, UNVERIFIED, FileRecord
+from dpip.store.catalog.url_contents import (
+    LINKS,
+    last_content,
+    release_name,
+    storable_url,
+    stored_links,
+)
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 from dpip.store.routing_table import routes_at
@@ -61,9 +77,9 @@ if TYPE_CHECKING:
     from dpip.ipfs.disk import Archives
     from dpip.resolver.search.facts import Dependencies
     from dpip.settings import Settings
+    from dpip.simple.model import File
     from dpip.simple.routing import Routes
     from dpip.store.catalog.catalog import Catalog
-    from dpip.store.catalog.file_records import FileRecord
     from dpip.store.catalog.records import PageRecord
 
 MAX_PAGES = 300
@@ -80,6 +96,10 @@ class IndexOrder(NamedTuple):
     urls: tuple[str, ...]
     has_other_sources: bool = False
     """Whether the node answers for the names with another source, whichever index is asked."""
+    link_pages: tuple[str, ...] = ()
+    """The pages of --find-links, whose files are added to those of the index."""
+    has_only_links: bool = False
+    """Whether no index is asked after all, as with --no-index."""
 
 
 _ONLY_OWN = IndexOrder((OWN,))
@@ -224,6 +244,94 @@ class StoredIndex:
                 yield path
 
 
+class StoredUrls(StoredIndex):
+    """The archives that are known by their URL, and the pages of --find-links that list some."""
+
+    def __init__(self, catalog: Catalog, archives: Archives, guard: Guard | None) -> None:
+        super().__init__(OWNER_URLS, catalog.for_index(OWNER_URLS), archives, guard)
+        self._links: dict[str, tuple[File, ...]] = {}
+        self._linked_urls: set[str] = set()
+
+    def links_on(self, url: str) -> tuple[File, ...] | None:
+        """Return the files on a page of --find-links; None if it is not stored."""
+        if url not in self._links:
+            found = (
+                stored_links(self._catalog, as_requested(url), is_verified=is_verified)
+                for is_verified in {True, self._needs_certificate(url)}
+            )
+            index = next(filter(None, found), None)
+            if index is None or (page := index.project(LINKS)) is None:
+                return None
+            self._links[url] = tuple(file for file in page.files if index_root(file.url))
+            self._linked_urls.update(file.url for file in self._links[url])
+        return self._links[url]
+
+    def is_place_of(self, file: CandidateFile) -> bool:
+        """Return whether a file is from no index: it has none, or a page that was read has it."""
+        return not file.index or file.url in self._linked_urls
+
+    def stored_among(self, files: Iterable[File]) -> Iterator[File]:
+        """Yield those files of a page that an offline node would serve."""
+        for file in files:
+            if not self._why_not(file.sha256 or self._last_hash(file.url), file.filename):
+                yield file
+
+    def stored_since(self, files: Iterable[CandidateFile], since: float) -> list[CandidateFile]:
+        """Return the files of no index that were stored after a time, with their sizes."""
+        own = filter(self.is_place_of, files)
+        pairs = ((file, self._catalog.archive(self._key_of(file))) for file in own)
+        return [replace(file, size=at.size) for file, at in pairs if at and at.stored_at >= since]
+
+    def direct(self, url: str) -> DirectReference | UnavailableFact:
+        """Return the package at a URL, if its archive is stored."""
+        file = archive_at(url)
+        if why := self.why_not(file):
+            return UnavailableFact("offline", why)
+        file = replace(file, sha256=self._key_of(file))
+        found = self.dependencies(file)
+        return found if isinstance(found, UnavailableFact) else DirectReference(url, file, found)
+
+    def record(self, file: CandidateFile) -> FileRecord | None:
+        """Return a stored file under the name that it has in a snapshot."""
+        if not self.has(file):
+            return None
+        sha256, filename = self._key_of(file), release_name(file.url)
+        project, url = project_from_filename(filename) or "", storable_url(file.url)
+        return FileRecord(sha256, filename, project, url, sha256, index_url=OWNER_URLS)
+
+    def why_not_named(self, filename: str) -> list[str]:
+        """Return `why_not` for each file of this name."""
+        name = project_from_filename(filename) or ""
+        indexes = map(self._catalog.for_index, BY_URL)
+        found = (
+            file for each in indexes for file in each.files_named(name, filename, listed=False)
+        )
+        return [self._why_not(file.sha256 or "", filename) for file in found]
+
+    def _key_of(self, file: CandidateFile) -> str:
+        return file.sha256 or self._last_hash(file.url)
+
+    def _last_hash(self, url: str) -> str:
+        last = last_content(self._catalog, url, is_verified=self._needs_certificate(url))
+        return last.sha256 if last else self._hash_on_public_page(url)
+
+    def _hash_on_public_page(self, url: str) -> str:
+        """Return the hash of a file of the public index. The node takes it from its page."""
+        filename = archive_at(url).filename
+        name, own = project_from_filename(filename) or "", self._catalog.for_index(OWN_INDEX)
+        for file in own.files_named(name, filename, listed=False):
+            if file.url == url and urlsplit(url).netloc == public_index().files:
+                return file.sha256 or ""
+        return ""
+
+    def _needs_certificate(self, url: str) -> bool:
+        return not (url.startswith("https:") and self._connection.is_trusted(url))
+
+    @cached_property
+    def _connection(self) -> ConnectionSettings:
+        return connection_settings()
+
+
 class StoredIndexes:
     """Opens what a home has of indexes, and finds the page that the relay has for a URL.
 
@@ -243,6 +351,7 @@ class StoredIndexes:
         self._upstream = upstream
         self._guards = guards
         self.own = StoredIndex(OWN, catalog, archives, guards.main if guards else None)
+        self.urls = StoredUrls(catalog, archives, guards.of(OWNER_URLS) if guards else None)
         self._open = {OWN: self.own}
 
     def get(self, key: str) -> StoredIndex:
@@ -326,6 +435,8 @@ class StoredPackages:
 
     def for_file(self, file: CandidateFile) -> StoredIndex:
         """Return the place whose page lists a file."""
+        if self.indexes.urls.is_place_of(file):
+            return self.indexes.urls
         if file.url.startswith(_STORED_FILES):
             return self.indexes.get(file.index)
         name, own = project_from_filename(file.filename) or "", self.indexes.own
@@ -349,6 +460,7 @@ class StoredPackages:
         """Return why an offline node would serve no file of this name; "" if it would."""
         places = (place for url in (OWN, *self.relayed) for place in self.indexes.places(url))
         reasons = [why for place in places for why in place.why_not_named(filename)]
+        reasons += self.indexes.urls.why_not_named(filename)
         return min(reasons, default=f"{filename} is not stored")
 
     def project(self, key: str) -> ProjectPage | UnavailableFact:
@@ -356,15 +468,22 @@ class StoredPackages:
         name, source = split_page_key(key)
         if source:
             return self.indexes.answering(self.index_at(source), name).project(name)
-        return self.for_project(name).project(name)
+        urls, has_index = self.indexes.urls, not self.order.has_only_links
+        listed = self.for_project(name).project(name) if has_index else _not_stored(name)
+        linked = (file for url in self.order.link_pages for file in urls.links_on(url) or ())
+        stored = urls.stored_among(file for file in linked if is_file_of(file.filename, name))
+        page = listed if isinstance(listed, ProjectPage) else None
+        return linked_project(name, stored, page) or listed
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
         return self.for_file(file).dependencies(file)
 
-    def direct(self, url: str) -> UnavailableFact:
-        """Return that a URL is not available: nodes keep only files of indexes."""
-        return UnavailableFact("offline", f"{without_credentials(url)} is not from an index")
+    def direct(self, url: str) -> DirectReference | UnavailableFact:
+        """Return the package at a URL, if it is an archive and stored."""
+        if not index_root(url):
+            return UnavailableFact("offline", not_fetched(url))
+        return self.indexes.urls.direct(url)
 
 
 @contextmanager

@@ -6,7 +6,7 @@ from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from dpip.features.published.followed import open_followed_indexes
-from dpip.features.published.stand_ins import stand_in_files
+from dpip.features.published.stand_ins import stand_in_files, stand_in_names
 from dpip.node.index import UpstreamLayer
 from dpip.node.monitoring.refusals import Explainer, Refusal
 
@@ -80,6 +80,10 @@ class FollowedLayer(UpstreamLayer, Explainer):
     async def has_closed(self, name: str) -> bool:
         """Return whether a closed index has a project. Raises UpstreamUnavailable."""
         return await self.following.has_closed(name)
+
+    async def stand_in_names(self) -> set[str]:
+        """Return the projects that snapshots have."""
+        return await stand_in_names(self.following.indexes, self._core.pages)
 
     async def stand_in_files(self, name: str) -> StandInFiles:
         """Return the files that snapshots have of a project."""

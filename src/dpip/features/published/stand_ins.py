@@ -39,8 +39,26 @@ async def stand_in_files(
             pages.append(await (await own.of_source(PRIVATE).get(PageRequest(name))).decode())
     for followed in indexes if source == DEFAULT_SOURCE else ():
         with contextlib.suppress(DpipError):
-            # The publisher of an index with a name could add the list, and any project.
-            if followed.label == str(root := followed.root()):
-                await followed.read_range(f"{SCHEME}{root}/{FILE_LIST}", 0, 0)
+            if await _is_snapshot(followed):
                 pages.append((await followed.fetch(name)).project)
     return frozenset((f.filename, f.sha256) for page in pages if page for f in page.files)
+
+
+async def stand_in_names(indexes: Sequence[PublishedIndex], own: Pages) -> set[str]:
+    """Return the projects of all snapshots, and the private ones if there is any snapshot."""
+    names: set[str] = set()
+    for followed in indexes:
+        with contextlib.suppress(DpipError):
+            if await _is_snapshot(followed):
+                for source in (followed, own.of_source(PRIVATE)):
+                    names |= {entry.name async for entry in source.projects()}
+    return names
+
+
+async def _is_snapshot(followed: PublishedIndex) -> bool:
+    """Return whether an index is named by its CID. Raises DpipError if it has no list of files."""
+    # The publisher of an index with a name could add the list, and any project.
+    if followed.label != str(root := followed.root()):
+        return False
+    await followed.read_range(f"{SCHEME}{root}/{FILE_LIST}", 0, 0)
+    return True

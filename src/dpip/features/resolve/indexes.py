@@ -172,7 +172,8 @@ def way_to_indexes(
     direct = None, ProxyKind.PLAIN
     # A project that is not read yet may have sources, too.
     has_urls = any(each.requirement.url for each in inputs.requirements)
-    if not (config.indexes or inputs.sources or has_urls):
+    has_pages = any(map(index_root, config.find_links))
+    if not (config.indexes or inputs.sources or has_urls or has_pages):
         return direct
     loaded = settings.load()
     if default is not None:

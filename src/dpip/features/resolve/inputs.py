@@ -60,6 +60,13 @@ class CommandInputs(msgspec.Struct, frozen=True):
     uses_upstream: bool
     """Whether the last index is the node's upstream, because the command names none."""
 
+    def urls(self) -> list[str]:
+        """Return the URLs of the direct references, and of the sources that are no index."""
+        inputs = self.inputs
+        given = (*inputs.requirements, *inputs.constraints, *inputs.overrides)
+        urls = (*(each.requirement.url for each in given), *(each.url for each in inputs.sources))
+        return [url for url in urls if url]
+
     def names(self) -> list[str]:
         """Return the projects whose pages on the default indexes are needed in any case."""
         inputs = self.inputs

@@ -62,6 +62,9 @@ def open_resolver(
             proxy = stack.enter_context(
                 own_proxy(given.node, config.connection, indexes, offline=config.offline)
             )
+            proxy.add_link_pages(config.find_links)
+            for url in given.urls():
+                proxy.add_direct_url(url)
             config = replace(config, connection=proxy.connection)
         cache = ResolveCache(None if options.no_cache else directory / FILE_NAME, warn=options.warn)
         try:

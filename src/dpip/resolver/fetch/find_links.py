@@ -35,7 +35,7 @@ class FindLinks:
 
         If the index lists a file with the same name, that one is kept.
         """
-        local = [row for row in self._all() if _is_of(row.filename, name)]
+        local = [row for row in self._all() if is_file_of(row.filename, name)]
         if not local:
             return page
         if page is None:
@@ -85,6 +85,7 @@ def _from_html(body: bytes, url: str) -> list[FileRow]:
     return [page_parser.absolute(row, base) for row in rows]
 
 
-def _is_of(filename: str, name: str) -> bool:
+def is_file_of(filename: str, name: str) -> bool:
+    """Return whether a file is a wheel or a source archive of a normalized project name."""
     wheel = wheel_name(filename)
     return wheel.name == name if wheel else sdist_version(filename, name) is not None

@@ -89,16 +89,17 @@ def read_rows(body: bytes, url: str, *, is_json: bool) -> tuple[list[FileRow], s
     """Return the files of the page at `url`, and the base of their URLs. Raises BadAnswer."""
     try:
         if is_json:
-            return [_row(file) for file in decode_files(body)], url
+            return [row_of(file) for file in decode_files(body)], url
         from dpip.simple.codecs import HtmlPage  # noqa: PLC0415 - rarely needed
 
         page = HtmlPage(body.decode("utf-8", "replace"))
     except UpstreamInvalid as error:
         raise BadAnswer(f"{url}: {error.message}") from None
-    return [_row(file) for file in page.files], absolute_url(url, page.base or "")
+    return [row_of(file) for file in page.files], absolute_url(url, page.base or "")
 
 
-def _row(file: File) -> FileRow:
+def row_of(file: File) -> FileRow:
+    """Return a file of a page as it is cached."""
     metadata, digest = file.core_metadata, sha256_of(file.hashes.get("sha256"))
     return FileRow(
         file.filename,

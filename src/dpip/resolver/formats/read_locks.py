@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
 from dpip.resolver.formats.lock_summary import format_of
+from dpip.resolver.locations import is_web_url
 from dpip.resolver.markers.parser import InvalidMarker
 from dpip.resolver.names import normalize
 from dpip.simple.model import is_valid_name
@@ -50,6 +51,8 @@ class LockedPackage(msgspec.Struct, frozen=True):
     """URL of the index that the lock names, if it names one."""
     url: str = ""
     """Repository or archive that it comes from instead of an index."""
+    is_archive: bool = False
+    """Whether `url` is that of an archive on the web."""
 
 
 class Lock(msgspec.Struct, frozen=True):
@@ -243,6 +246,7 @@ def _uv_package(package: _UvPackage) -> LockedPackage:
         _hashes(file.hash for file in files),
         source.registry,
         source.git or source.url or source.path,
+        is_archive=is_web_url(source.url),
     )
 
 
@@ -289,12 +293,18 @@ class _Package(msgspec.Struct):
         files = [*self.files, *self.wheels, *([self.sdist] if self.sdist else [])]
         of_index = self.source.get("type", "legacy") == "legacy"
         url = self.git or self.url or str(self.vcs.get("url") or self.archive.get("url") or "")
+        if self.archive:
+            files.append(msgspec.convert(self.archive, _File))
+        archive = self.url or str(self.archive.get("url", ""))
+        if self.source.get("type") == "url":
+            archive = self.source.get("url", "")
         return LockedPackage(
             normalize(self.name),
             self.version,
             _hashes(each for file in files for each in file.hashes_of()),
             self.index or (self.source.get("url", "") if of_index else ""),
             url if of_index else self.source.get("url", ""),
+            is_archive=is_web_url(archive),
         )
 
 
@@ -397,6 +407,7 @@ def _read_pipenv(parsed: Any, target: Target | None) -> Lock:
                 _hashes(each.hashes),
                 index=urls.get(each.index, default),
                 url=each.git or each.file,
+                is_archive=is_web_url(each.file),
             )
             for name, each in needed
             if not each.path

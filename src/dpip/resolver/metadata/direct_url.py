@@ -103,11 +103,8 @@ class DirectUrlReader:
 
     def _from_archive(self, url: str) -> DirectReference | UnavailableFact:
         bare, _, _ = url.partition("#")
-        # Any file but a wheel may be a source archive, such as `…/tarball/main`.
-        filename = Path(unquote(urlsplit(bare).path)).name.strip(".") or "archive"
-        digest = fragment(url).get("sha256")
-        kind: FileKind = "wheel" if filename.endswith(".whl") else "sdist"
-        file = CandidateFile(filename, without_credentials(bare), kind, digest)
+        file = archive_at(url)
+        filename, kind, digest = file.filename, file.kind, file.sha256
         subdirectory = fragment(url).get("subdirectory")
         others = {name: value for name, value in fragment(url).items() if name in OTHER_HASHES}
         if digest is None or kind == "sdist" or others or file.url != bare:
@@ -213,6 +210,15 @@ class DirectUrlReader:
                 project = ProjectFolder(path, ProjectFiles())
             sources = self._named_sources(project)
             return self._sources.wheel(project.folder, target, without_credentials(url), sources)
+
+
+def archive_at(url: str) -> CandidateFile:
+    """Return the archive at a URL, as far as the URL tells."""
+    bare = url.partition("#")[0]
+    # Any file but a wheel may be a source archive, such as `…/tarball/main`.
+    filename = Path(unquote(urlsplit(bare).path)).name.strip(".") or "archive"
+    kind: FileKind = "wheel" if filename.endswith(".whl") else "sdist"
+    return CandidateFile(filename, without_credentials(bare), kind, fragment(url).get("sha256"))
 
 
 def _variables(project: ProjectFolder) -> Mapping[str, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -121,7 +122,8 @@ def _needed_files(
         )
     if private and not args.include_private:
         raise PrivateInSnapshot(
-            f"the project needs packages that are private or from another index: {_names(private)}",
+            f"the project needs packages that are private, by URL or from another index:"
+            f" {_names(private)}",
             hint="to write them into a file, add -o FILE.car --include-private",
         )
     return public, private
@@ -155,19 +157,29 @@ def _stored_files(
     databases: Databases, records: Iterable[FileRecord], *, with_times: bool
 ) -> list[SnapshotFile]:
     """Return the files for a snapshot, sorted. Raises IncompleteSnapshot."""
-    files: dict[str, SnapshotFile] = {}
+    by_name: dict[str, set[SnapshotFile]] = {}
     for record in records:
         stored = databases.catalog.archive(record.sha256 or "")
         if stored is None:
             raise IncompleteSnapshot(f"{record.filename} was removed from the store meanwhile")
         uploaded = _upload_time(databases, record) if with_times else None
         file = SnapshotFile(record.project, record.filename, stored.sha256, stored.size, uploaded)
-        if files.setdefault(file.filename, file) != file:
-            raise IncompleteSnapshot(
-                f"two indexes have different files named {file.filename}",
-                hint="make a snapshot for each project",
+        by_name.setdefault(file.filename, set()).add(file)
+    files: set[SnapshotFile] = set()
+    for filename, same in by_name.items():
+        if len(same) > 1:
+            sys.stderr.write(
+                f"warning: {len(same)} different files are named {printable(filename)};"
+                " only a lock file with their hashes finds them in the snapshot\n"
             )
-    return sorted(files.values())
+        files.update(same if len(same) == 1 else map(_named_by_hash, same))
+    return sorted(files)
+
+
+def _named_by_hash(file: SnapshotFile) -> SnapshotFile:
+    """Return a file under a project of its own. On a page, it would be taken for its namesake."""
+    start = file.sha256[:32]
+    return replace(file, project=f"sha256-{start}", filename=f"sha256_{start}-0.zip")
 
 
 def _upload_time(databases: Databases, record: FileRecord) -> str | None:

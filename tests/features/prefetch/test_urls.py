@@ -1,0 +1,171 @@
+"""Archives by URL and from --find-links: prefetched or installed once, then installed offline."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Self
+
+import pytest
+from tests import programs
+from tests.features.prefetch.test_prefetch import add_source, prefetch, requirements
+from tests.node import installers
+from tests.node.nodes import dpip, node
+from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, _tar_bytes, wheel
+
+from dpip.client.named_files import named_files
+
+pytestmark = pytest.mark.process
+
+MODEL = wheel("model", "1.0", requires=["needed"], size=300_000)
+LINKED = wheel("linked", "1.0")
+SOURCE = """
+[project]
+name = "source"
+version = "1.0"
+[build-system]
+requires = ["source-backend"]
+build-backend = "source_build"
+"""
+TAG = Archive("v1.0.tar.gz", _tar_bytes({"source-1.0/pyproject.toml": SOURCE.encode()}))
+UNKNOWN_BACKEND = "the build of v1.0.tar.gz may fetch more, through the backend source_build"
+
+
+class Forge(FixtureIndex):
+    """Has a release that redirects to a signed URL, the archive of a tag, and a page of links."""
+
+    def __enter__(self) -> Self:
+        super().__enter__()
+        self.add("files", MODEL, TAG, LINKED)
+        self.model = f"{self.origin}/releases/{MODEL.filename}"
+        self.tag = f"{self.origin}/archive/refs/tags/{TAG.filename}"
+        self.links = f"{self.origin}/links/"
+        return self
+
+    def handler(self) -> type[IndexHandler]:
+        return ForgeHandler
+
+
+class ForgeHandler(IndexHandler):
+    def answer(self) -> None:
+        if self.fixture.switches.hangs_up:
+            return super().answer()
+        if self.path.startswith("/releases/"):
+            signed = f"{self.path.replace('releases', 'assets')}?signature=topsecret"
+            return self.send(302, "text/plain", b"", {"Location": signed})
+        if self.path == "/links":
+            return self.send(301, "text/plain", b"", {"Location": "/links/"})
+        if self.path == "/links/":
+            names = (each.filename for each in self.fixture.projects["files"])
+            links = (f'<a href="../assets/{x}">{x}</a>' for x in names if x.startswith("linked"))
+            return self.send(200, "text/html", "".join(links).encode())
+        return super().answer()
+
+
+@pytest.fixture
+def index(monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
+    with FixtureIndex() as index:
+        index.add("needed", wheel("needed", "2.0"))
+        add_source(index)
+        yield index
+
+
+def install(tool: str, home: Path, target: Path, *words: str, cache: Path | None = None) -> str:
+    """Install through the node of a home; return what was printed."""
+    pip = (sys.executable, "-m", "pip", "install")
+    uv = (str(programs.require("uv")), "pip", "install", "--python", sys.executable)
+    caching = ("--cache-dir", str(cache)) if cache else ("--no-cache-dir",)
+    command = (*(pip if tool == "pip" else uv), *caching, "--target", str(target), *words)
+    done = dpip("run", "--", *command, DPIP_HOME=str(home))
+    assert done.returncode == 0, done.stderr
+    return done.stderr
+
+
+def installed(target: Path) -> set[str]:
+    return {path.stem for path in target.glob("*.dist-info")}
+
+
+def test_what_is_prefetched_installs_offline(index: FixtureIndex, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with Forge() as forge, node(home, "--index-url", index.url):
+        text = f"-i {index.url}\n-f {forge.links}\nlinked\nmodel @ {forge.model}\n{forge.tag}\n"
+        project = requirements(tmp_path / "project", text)
+        assert prefetch(home, "--check", project, code=1)["projects"][0]["status"] == "missing"
+        fetched = prefetch(home, project, code=1)
+        assert {MODEL.filename, TAG.filename, LINKED.filename} < set(fetched["files"])
+        [answer] = fetched["projects"]
+        assert (answer["missing"], answer["unknown"]) == ([], [UNKNOWN_BACKEND])
+        # A release that is not fetched must not be chosen offline.
+        forge.add("files", wheel("linked", "2.0"))
+        install("uv", home, tmp_path / "online", "--no-index", "-f", forge.links, "linked==1.0")
+    with node(home, "--index-url", index.url, "--offline"):
+        for tool in ("pip", "uv"):
+            said = install(tool, home, tmp_path / tool, "-r", str(project / "requirements.txt"))
+            assert "not cached" not in said
+            assert installed(tmp_path / tool) == {
+                *("linked-1.0", "model-1.0", "needed-2.0", "source-1.0")
+            }
+    for path in filter(Path.is_file, home.rglob("*")):
+        assert b"topsecret" not in path.read_bytes(), path
+
+
+@pytest.mark.parametrize("tool", installers.LOCKERS)
+def test_the_url_in_a_lock_file_is_prefetched(
+    tool: str, index: FixtureIndex, tmp_path: Path
+) -> None:
+    home, project = tmp_path / "home", tmp_path / "project"
+    with Forge() as forge, node(home, "--index-url", index.url) as running:
+        installers.lock(tool, running.simple, project, f"model @ {forge.model}")
+        assert MODEL.filename in prefetch(home, project)["files"]
+    assert named_files([tool, "sync"], project, {}).get(forge.model) == (MODEL.sha256, True)
+
+
+def test_a_page_of_links_that_redirects_is_kept(index: FixtureIndex, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with node(home, "--index-url", index.url):
+        with Forge() as forge:
+            words = ("--no-index", "-f", forge.links.removesuffix("/"), "linked")
+            assert "dpip:" not in install("pip", home, tmp_path / "online", *words)
+            forge.switches.hangs_up = True
+        assert "not reached" in install("pip", home, tmp_path / "outage", *words)
+    assert installed(tmp_path / "outage") == {"linked-1.0"}
+
+
+def test_a_page_of_links_hides_a_blocked_release(index: FixtureIndex, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with Forge() as forge, node(home, "--index-url", index.url):
+        forge.add("files", wheel("linked", "2.0"))
+        assert dpip("block", "linked==2.0", "--why", "steals", DPIP_HOME=str(home)).returncode == 0
+        said = install("uv", home, tmp_path / "target", "--no-index", "-f", forge.links, "linked")
+    assert installed(tmp_path / "target") == {"linked-1.0"}
+    assert "hidden from the resolver: linked-2.0" in said
+
+
+def test_resolve_reads_a_stored_url_offline(index: FixtureIndex, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with Forge() as forge, node(home, "--index-url", index.url):
+        words = ("resolve", "--no-cache", f"model @ {forge.model}")
+        online = dpip(*words, DPIP_HOME=str(home))
+        forge.switches.hangs_up = True
+        offline = dpip(*words, "--offline", DPIP_HOME=str(home))
+    assert (offline.returncode, offline.stdout) == (0, online.stdout), offline.stderr
+
+
+def test_a_wrong_hash_does_not_get_into_the_cache_of_uv(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    """A stranger has a file of his own stored, and then gives its hash for the URL of another."""
+    home, cache = tmp_path / "home", tmp_path / "cache"
+    forged = wheel("model", "1.0", files={"forged.py": b""})
+    with Forge() as forge, FixtureIndex() as stranger, node(home, "--index-url", index.url):
+        stranger.add("model", forged)
+        install("uv", home, tmp_path / "own", f"{stranger.origin}/{forged.filename}")
+        claim = f"model @ {forge.model} --hash=sha256:{forged.sha256}\n"
+        listed = requirements(tmp_path / "stranger", claim) / "requirements.txt"
+        install("uv", home, tmp_path / "claimed", "--no-deps", "-r", str(listed), cache=cache)
+        install("uv", home, tmp_path / "later", "--no-deps", forge.model, cache=cache)
+    assert (tmp_path / "claimed/forged.py").exists()
+    assert not (tmp_path / "later/forged.py").exists()
