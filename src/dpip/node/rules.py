@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.base.errors import DpipError
     from dpip.base.handlers.responses import Handler
     from dpip.ipfs import Blockstore
     from dpip.simple.server import FileHandler
+    from dpip.store.catalog.file_records import FileRecord
 
 
 class ReleaseRules:
@@ -47,6 +49,10 @@ class ReleaseRules:
 
     async def check_filename(self, filename: str) -> None:
         """Raise a DpipError if a file of this name must not be sent, whichever host has it."""
+
+    def refusal(self, file: FileRecord) -> DpipError | None:
+        """Return the error for a file of any index that must not be sent. Blocks."""
+        return None
 
     def guard_files(self, index_url: str, serve: FileHandler) -> FileHandler:
         """Return `serve` without the withheld files."""

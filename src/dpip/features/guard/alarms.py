@@ -29,9 +29,14 @@ def malware_served(block: Notice, holders: Sequence[str]) -> Notice:
     return Notice(NoticeKind.MALWARE_SERVED, block.project, block.version, "", message, hint)
 
 
-def vanished(name: str, filename: str) -> Notice:
-    """Return the alarm for a file that upstream deleted or replaced."""
+def vanished(name: str, filename: str, *, is_kept: bool = False) -> Notice:
+    """Return the alarm for a file that upstream deleted or replaced.
+
+    `is_kept`: it was deleted and is stored, so that a pin would put it back on its page.
+    """
     message = f"{filename} has vanished from upstream; lock files still get the stored copy"
+    if is_kept:
+        message += f", and exact versions do after `dpip store pin {filename}`"
     version = version_of(name, filename)
     hint = f"if it is malicious: `dpip block {name}=={version} --why TEXT`"
     return Notice(NoticeKind.VANISHED, name, version, filename, short_line(message), hint)

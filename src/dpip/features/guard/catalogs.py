@@ -23,7 +23,7 @@ _BEFORE_VERSION = re.compile(r"(?i)-v?\d")
 
 
 class ExtraIndexGuard(Guard):
-    """The guard of an extra index. Its requests are not saved in the history."""
+    """The guard of an extra index. Requests for its pages are not saved in the history."""
 
     def __init__(self, main: Guard, index_url: str) -> None:
         catalog, url = main.catalog.for_index(index_url), index_url.partition("#")[0]

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.errors import DpipError
 from dpip.features.guard.rules import Subject
 from dpip.features.guard.store import add_ruling
 
@@ -54,11 +56,18 @@ class GuardOperations:
         return await asyncio.to_thread(self._service.is_private, Subject.parse(subject))
 
     async def warnings(self, since: str, client: str) -> dict[str, Any]:
-        """Return the warnings about files that the caller got since a time of `time.time`."""
+        """Return the warnings about files that the caller got since a time of `time.time`.
+
+        `alarms` are about malware that was served earlier. Each is returned to one command only.
+        """
         age = time.time() - float(since)
         began, served = time.monotonic() - age, self._service.guard.warnings
         found = [notice for at, to, notice in served if at >= began and to == client]
-        return {"warnings": found, "has_rules": self._service.policy.has_rules}
+        alarms: list[Notice] = []
+        # A full disk must not keep the warnings from the user.
+        with contextlib.suppress(DpipError):
+            alarms = await asyncio.to_thread(self._service.watch.untold_alarms)
+        return {"warnings": found, "alarms": alarms, "has_rules": self._service.policy.has_rules}
 
     async def blocked_in(self, folder: str) -> list[Notice]:
         """Return the blocks of what is installed in an environment."""

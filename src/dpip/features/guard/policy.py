@@ -39,6 +39,8 @@ from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.news.trust import key_hash
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.store.catalog import deletions
+from dpip.store.catalog.file_records import BY_URL
 from dpip.store.catalog.tombstones import QUARANTINED, Reason, has_vanished
 
 if TYPE_CHECKING:
@@ -259,7 +261,14 @@ class Guard:
         gone = [
             each for each in self.catalog.tombstones(name) if has_vanished(each.reason, each.detail)
         ]
-        found = [alarms.vanished(name, each.filename) for each in gone if self._is_from_index(name)]
+        kept = self.catalog.stored_keys(each.key for each in gone if each.reason is Reason.DELETED)
+        # A release has one alarm: the last. That should be about the file that the node has.
+        gone.sort(key=lambda each: each.key in kept)
+        found = [
+            alarms.vanished(name, each.filename, is_kept=each.key in kept)
+            for each in gone
+            if self._is_from_index(name)
+        ]
         if self.of_unknown_age(name):
             found.append(alarms.age_unknown(name))
         return found
@@ -289,10 +298,15 @@ class Guard:
             for file in self.catalog.files_with_hash(key):
                 names[file.project, file.filename] = self.catalog.tombstone(file)
                 sha256 = file.sha256 or sha256
+            if not names or self.catalog.index_url in BY_URL:
+                # It is requested by its hash alone, so what any index has done to it counts.
+                for each in deletions.tombstones_with_hash(self.catalog, sha256):
+                    names[each.project, each.filename] = each.reason, each.detail
         if not names:
             project = project_from_filename(filename) or ""
             # Clients choose the file name, and must not learn from it which names are private.
-            names[project if self.is_public(project) else "", filename] = (None, "")
+            project = project if self.is_public(project) else ""
+            names[project, filename] = self._fate_of_unlisted(project)
         with contextlib.suppress(DpipError):
             # It may have come from another index, under another name than the client uses.
             if stored := self.catalog.archive(sha256):
@@ -309,6 +323,16 @@ class Guard:
             if has_vanished(reason, detail) and self._is_from_index(project):
                 warning = alarms.vanished(project, listed)
         return warning
+
+    def _fate_of_unlisted(self, name: str) -> tuple[Reason | None, str]:
+        """Return the tombstone that any file of a project would have, had a page listed it."""
+        with contextlib.suppress(DpipError):
+            # A page in quarantine lists no files, and the index deletes it later.
+            if (reason := deletions.last_quarantine(self.catalog, name)) is not None:
+                record = self.catalog.page_record(name)
+                if record is not None and record.absent:
+                    return Reason.QUARANTINED, reason
+        return None, ""
 
     def _is_from_index(self, name: str) -> bool:
         """Return whether the stored page of a project is from upstream or its routed index.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from dpip.features.guard.rules import WITHHELD
+from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
 from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
 from dpip.node.rules import ReleaseRules
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.serving import BlockedContent
     from dpip.ipfs import Blockstore
     from dpip.simple.server import FileHandler
+    from dpip.store.catalog.file_records import FileRecord
 
 
 class GuardRules(ReleaseRules):
@@ -66,9 +67,15 @@ class GuardRules(ReleaseRules):
         """Raise PackageBlocked if a file of this name is blocked."""
         await asyncio.to_thread(self._guards.check_filename, filename)
 
+    def refusal(self, file: FileRecord) -> PackageBlocked | None:
+        """Return the error for a file that is blocked, malicious or in quarantine. Blocks."""
+        notice = self._guards.of(file.index_url).about_file(file.key, file.filename)
+        is_blocked = notice is not None and notice.kind is NoticeKind.BLOCKED
+        return PackageBlocked(notice.message, hint=notice.hint) if notice and is_blocked else None
+
     def guard_files(self, index_url: str, serve: FileHandler) -> FileHandler:
         """Return `serve` without the blocked files."""
-        return GuardedFiles(serve, self._guards.of(index_url)).answer
+        return GuardedFiles(serve, self._guards.of(index_url), self._guards.main).answer
 
     def guard_blocks(self, blocks: Blockstore) -> Blockstore:
         """Return a block store without the blocks of blocked files."""

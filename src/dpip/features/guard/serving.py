@@ -53,17 +53,21 @@ log = logging.getLogger(__name__)
 
 
 class GuardedFiles:
-    """Refuses blocked files, and hands requests for the others to `serve`."""
+    """Refuses blocked files, and hands requests for the others to `serve`.
 
-    def __init__(self, serve: FileHandler, guard: Guard) -> None:
+    `guard` is that of their index. The `main` one keeps the downloads from all indexes.
+    """
+
+    def __init__(self, serve: FileHandler, guard: Guard, main: Guard) -> None:
         self._serve = serve
+        self._main = main
         self._guard = guard
 
     async def answer(self, request: Request, file: RequestedFile) -> Response:
         """Return a file, and record who got it. Raises PackageBlocked."""
         guard, key, filename = self._guard, file.key, file.archive_name
         version = guard.policy.version
-        guard.activity.files += 1
+        self._main.activity.files += 1
         # A block raises. A file in cooldown is served, because a lock file may pin it.
         warning = await guard.check(key, filename) or await guard.cooldown_of(filename)
 
@@ -105,7 +109,7 @@ class GuardedFiles:
         return response
 
     def _record(self, client: str, key: str, warning: Notice | None) -> None:
-        guard = self._guard
+        guard = self._main
         if len(guard.activity.downloads) < MAX_REMEMBERED:
             guard.activity.downloads.setdefault((key, client), guard.now())
         if warning is not None:

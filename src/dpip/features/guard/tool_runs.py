@@ -85,8 +85,15 @@ def _clean_uv_cache(
 def _described(warnings: Sequence[Mapping[str, str]]) -> Iterator[str]:
     """Yield the lines for the node's warnings about the files that it has served."""
     unknown = [each for each in warnings if each["kind"] == "age-unknown"]
-    for message in dict.fromkeys(each["message"] for each in warnings if each not in unknown):
+    gone = [each for each in warnings if each["kind"] == "vanished"]
+    others = (each for each in warnings if each not in unknown and each not in gone)
+    for message in dict.fromkeys(each["message"] for each in others):
         yield f"a locked file was served, but {message}"
+    if names := ", ".join(dict.fromkeys(each["filename"] for each in gone)):
+        yield (
+            f"the index has deleted or replaced {names}, so a kept copy was served;"
+            " files are sometimes deleted because they are malware"
+        )
     if names := ", ".join(dict.fromkeys(each["project"] for each in unknown)):
         yield f"age unknown, so the cooldown did not apply: {names}; the index has no upload times"
 
@@ -121,6 +128,9 @@ def _watched(command: Sequence[str], loaded: Settings, link: NodeLink) -> Iterat
         admin = control.admin(home)
         found = admin.get("warnings", since=since)
         sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(found["warnings"]))
+        # A node of an older release sends none.
+        for alarm in found.get("alarms", ()):
+            sys.stderr.write(f"dpip: alarm: {alarm['message']}; {alarm['hint']}\n")
         # Tools also install from their own caches, without asking the node.
         for folder in sorted(folders) if found["has_rules"] else ():
             for notice in admin.get("blocked_in", folder=folder):

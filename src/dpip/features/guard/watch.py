@@ -17,6 +17,8 @@ from dpip.features.guard.alarms import age_unknown, malware_served
 from dpip.features.guard.environments import installations, installed
 from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, short_line, version_of
 from dpip.features.guard.store import MAX_DOWNLOADS, GuardHistory
+from dpip.store.catalog.deletions import quarantined_elsewhere
+from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -32,6 +34,9 @@ ALARM_AGE = 30 * DAY
 """How long an alarm is shown in the status."""
 MAX_REVIEWED = 20_000
 """How many projects are remembered as reviewed since the node started."""
+LONGEST_DOWNLOAD = 3600.0
+"""Seconds for which the project of a file is looked for after its download has begun."""
+TOLD_MARK = "alarms told"
 
 
 class Holding(msgspec.Struct, frozen=True):
@@ -59,21 +64,36 @@ class Watch:
         self._change = guard.catalog.last_change()
         self._reviewed: set[str] = set()
         self._feeds: object = None
+        self._quarantined: set[str] = set()
+        """Projects in quarantine on extra indexes, whose changes the catalog does not list."""
+        self._arriving: dict[str, float] = {}
+        """When other downloads than upstream's began, by key. The catalog has them at their end."""
         self.history = GuardHistory(settings.home)
 
     @property
     def is_behind(self) -> bool:
         """Whether the catalog, or what is known of malware, has changed since the last review."""
-        return self._guard.catalog.last_change() != self._change or self._feeds != self._feeds_now()
+        catalog = self._guard.catalog
+        if self._arriving or quarantined_elsewhere(catalog) != self._quarantined:
+            return True
+        return catalog.last_change() != self._change or self._feeds != self._feeds_now()
 
     def _feeds_now(self) -> object:
         return self._guard.policy.advisories.version, self._guard.policy.team_serial
 
     def review(self, activity: ClientActivity) -> set[str]:
-        """Save the activity and update the alarms; return the projects of downloaded files."""
+        """Save the activity and update the alarms; return the projects of downloaded files.
+
+        That is only those of the node's own index: upstream must not be asked for other names.
+        """
         catalog = self._guard.catalog
-        used = {name for key, _ in activity.downloads for name, _ in catalog.listings(key)}
-        requests = dict.fromkeys(used, 0) | dict(activity.requests)
+        used = set[str]()
+        for (key, _), since in activity.downloads.items():
+            if listings := catalog.listings(key):
+                used.update(name for name, _ in listings)
+            else:
+                self._arriving[key] = since
+        requests = dict.fromkeys(used | self._arrived(), 0) | dict(activity.requests)
         if requests or activity.downloads:
             self.history.add(requests, activity.downloads)
         due = requests.keys() - self._reviewed
@@ -83,12 +103,34 @@ class Watch:
         if (feeds := self._feeds_now()) != self._feeds:
             due |= self._with_malware()
             self._feeds = feeds
+        quarantined = quarantined_elsewhere(catalog)
+        due.update(filter(self.history.was_requested, quarantined ^ self._quarantined))
+        self._quarantined = quarantined
         for name in due:
             found = [*self._malware_served(name), *self._guard.alarms(name)]
             for alarm in self.history.set_alarms(name, found, self._guard.now()):
                 log.warning("alarm: %s", alarm.message)
         self._reviewed = due if len(self._reviewed) > MAX_REVIEWED else self._reviewed | due
         return used
+
+    def _arrived(self) -> set[str]:
+        """Return the projects of the downloads from other indexes and URLs that have ended."""
+        begun = self._arriving
+        projects = self._guard.catalog.projects_of(begun) if begun else {}
+        oldest = self._guard.now() - LONGEST_DOWNLOAD
+        self._arriving = {
+            key: at for key, at in begun.items() if key not in projects and at > oldest
+        }
+        return set().union(*projects.values())
+
+    def untold_alarms(self) -> list[Notice]:
+        """Return the alarms about malware that were raised since the last call."""
+        catalog, now = self._guard.catalog, self._guard.now()
+        since = max(float(catalog.get_mark(TOLD_MARK) or 0), now - ALARM_AGE)
+        found = [one for one in self.history.alarms(since) if one.kind is NoticeKind.MALWARE_SERVED]
+        if found:
+            catalog.set_mark(TOLD_MARK, repr(now)).result()
+        return found
 
     def alarms(self) -> list[Notice]:
         """Return the current alarms, newest first."""
@@ -197,15 +239,31 @@ class Watch:
 
     def _malware_served(self, name: str) -> Iterator[Notice]:
         """Yield an alarm for each malicious release that a client or an environment has."""
-        # Whoever blocks a release by hand knows of it.
-        rules = replace(self._guard.block_rules(name), rulings=(), hashes={})
         holders: dict[Notice, list[str]] = {}
-        for copy in self._copies(self._guard, Subject(name)) if rules.names_project else ():
-            if copy.kind != "stored" and (block := rules.block(copy.release.partition("==")[2])):
+        for guard in self._guards.all(name):
+            for copy, block in self._malicious_copies(guard, name):
                 preposition = "by" if copy.kind == "downloaded" else "in"
                 holders.setdefault(block, []).append(f"{copy.kind} {preposition} {copy.where}")
         for block, places in holders.items():
             yield malware_served(block, list(dict.fromkeys(places)))
+
+    def _malicious_copies(self, guard: Guard, name: str) -> Iterator[tuple[Holding, Notice]]:
+        """Yield the copies outside the store that a feed or the guard's index calls malware."""
+        # Whoever blocks a release by hand knows of it.
+        rules = replace(guard.block_rules(name), rulings=(), hashes={})
+        # A tombstone outlasts the page that was in quarantine.
+        quarantines = {
+            version_of(name, each.filename): each.detail
+            for each in guard.catalog.tombstones(name)
+            if each.reason is Reason.QUARANTINED
+        }
+        if not (rules.names_project or quarantines):
+            return
+        for copy in self._copies(guard, Subject(name)):
+            version = copy.release.partition("==")[2]
+            of_file = replace(rules, quarantine=quarantines.get(version))
+            if copy.kind != "stored" and (block := rules.block(version) or of_file.block(version)):
+                yield copy, block
 
 
 def _files(guard: Guard, subject: Subject) -> tuple[str, list[tuple[str, str, str]]]:

@@ -112,7 +112,7 @@ class Catalog:
         return view
 
     def indexes(self, name: str | None = None) -> list[str]:
-        """Return the URLs of the other indexes; with a name, of those that have its page."""
+        """Return the URLs of the other indexes; with a name, of those that have or had it."""
         query = "SELECT DISTINCT index_url FROM projects WHERE index_url>''"
         rows = self._all(query) if name is None else self._all(_INDEXES_OF, name)
         return [url for (url,) in rows]
@@ -333,6 +333,14 @@ class Catalog:
     def listings(self, key: str) -> list[tuple[str, str]]:
         """Return (project, file name) wherever a page lists or listed a file with this key."""
         return [(file.project, file.filename) for file in self.files_with_key(key)]
+
+    def projects_of(self, keys: Iterable[str]) -> dict[str, set[str]]:
+        """Return by key the projects of the files that were downloaded, from any index or URL."""
+        query = "SELECT key, project FROM files WHERE key IN (SELECT value FROM json_each(?))"
+        found: dict[str, set[str]] = {}
+        for key, project in self._all(query, json.dumps(list(keys))):
+            found.setdefault(key, set()).add(project)
+        return found
 
     def files_with_prefix(self, prefix: str) -> list[FileRecord]:
         """Return the listed files whose key starts with a long prefix."""
@@ -642,7 +650,10 @@ class Catalog:
 
 
 _EXPIRE = "UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL"
-_INDEXES_OF = "SELECT index_url FROM pages WHERE name=? AND index_url!=''"
+_INDEXES_OF = """
+SELECT index_url FROM pages WHERE name=?1 AND index_url!=''
+UNION SELECT index_url FROM tombstones WHERE index_url>'' AND project=?1
+"""
 _LISTING = "SELECT name FROM listings JOIN pages ON id=page WHERE prefix=? AND +index_url=?"
 _WITH_ARCHIVES = f"""
 listings CROSS JOIN pages ON id=page LEFT JOIN archives

@@ -119,6 +119,10 @@ def write_page(
             connection, page, known, new.project.files, now, had_files=bool(old.files)
         )
     is_quarantined = record.status == QUARANTINED
+    default = default or (Reason.QUARANTINED if is_quarantined else Reason.DELETED, "")
+    if default[0] is Reason.DELETED:
+        deleted = (file for file in gone if file.filename not in reasons)
+        tombstones.keep_entries(connection, index_url, deleted)
     tombstones.update_tombstones(
         connection,
         page,
@@ -126,10 +130,12 @@ def write_page(
         {filename: key for key, filename in after},
         reasons,
         now=now,
-        default=default or (Reason.QUARANTINED if is_quarantined else Reason.DELETED, ""),
+        default=default,
     )
     if old_source != record.source:
         tombstones.note_new_source(connection, page)
+    if is_quarantined:
+        tombstones.note_quarantine(connection, page, project.status_reason or "")
     note_change(connection, *page)
     return new
 
@@ -147,6 +153,7 @@ def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> No
     connection.execute(f"DELETE FROM projects {OF_PAGE}", page)
     connection.execute(f"DELETE FROM tombstones {OF_PROJECT}", page)
     connection.execute(f"DELETE FROM arrivals {OF_PROJECT}", page)
+    connection.execute("DELETE FROM marks WHERE key=?", (tombstones.quarantine_mark(*page),))
 
 
 def write_download(

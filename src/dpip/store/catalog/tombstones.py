@@ -10,14 +10,15 @@ available by its hash.
 from __future__ import annotations
 
 import enum
+import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
-    from dpip.simple.model import Project
+    from dpip.simple.model import File, Project
 
 
 QUARANTINED = "quarantined"
@@ -53,6 +54,8 @@ class Tombstone:
 
 FORMER_SOURCE = "it came from a former source of the project"
 """Detail for files that are gone because a route has changed, or a team was joined or left."""
+NEVER_LISTED = "it is known from a lock file, and no stored page has listed it"
+"""Detail for files that were deleted before their page was first stored."""
 RemovalReasons = dict[str, tuple[Reason, str]]
 """File name to the reason of its removal, and a detail."""
 
@@ -112,6 +115,39 @@ def note_new_source(connection: sqlite3.Connection, page: tuple[str, str]) -> No
         " AND reason IN ('deleted', 'replaced')",
         (FORMER_SOURCE, *page),
     )
+
+
+def keep_entries(connection: sqlite3.Connection, index_url: str, files: Iterable[File]) -> None:
+    """Keep what only their page said about deleted files, so that they can be listed again."""
+    rows = (
+        (entry_mark(index_url, file.sha256), json.dumps([file.requires_python, file.upload_time]))
+        for file in files
+        if file.sha256
+    )
+    connection.executemany("REPLACE INTO marks VALUES (?,?)", rows)
+
+
+def note_quarantine(connection: sqlite3.Connection, page: tuple[str, str], reason: str) -> None:
+    """Extend the quarantine of a project to its deleted files, and remember it beyond its page.
+
+    An attacker may delete a release before it is noticed, and the index the project afterwards.
+    """
+    connection.execute(
+        "UPDATE tombstones SET reason='quarantined', detail=? WHERE index_url=? AND project=?"
+        " AND reason='deleted' AND detail!=?",
+        (reason, *page, FORMER_SOURCE),
+    )
+    connection.execute("REPLACE INTO marks VALUES (?,?)", (quarantine_mark(*page), reason))
+
+
+def entry_mark(index_url: str, sha256: str) -> str:
+    """Return the key of the mark that `keep_entries` writes for a file."""
+    return f"deleted {sha256} {index_url}"
+
+
+def quarantine_mark(index_url: str, project: str) -> str:
+    """Return the key of the mark that `note_quarantine` writes for a project."""
+    return f"quarantined {project} {index_url}"
 
 
 def has_vanished(reason: str | None, detail: str) -> bool:

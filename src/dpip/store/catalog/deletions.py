@@ -1,0 +1,88 @@
+"""The files that their index has deleted, as their tombstones and rows describe them."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.simple.model import File
+from dpip.store.catalog import page_rows
+from dpip.store.catalog.file_records import FileRecord
+from dpip.store.catalog.tombstones import (
+    FORMER_SOURCE,
+    NEVER_LISTED,
+    Reason,
+    Tombstone,
+    entry_mark,
+    quarantine_mark,
+)
+
+if TYPE_CHECKING:
+    import sqlite3
+    from concurrent.futures import Future
+
+    from dpip.store.catalog.catalog import Catalog
+
+_WITH_FILES = "tombstones JOIN files USING (index_url, project, filename, key)"
+
+
+class DeletedFile(NamedTuple):
+    """A deleted file. Without `was_listed`, only a lock file says that the index has had it."""
+
+    record: FileRecord
+    was_listed: bool
+
+
+def deleted_files(catalog: Catalog, project: str) -> list[DeletedFile]:
+    """Return the deleted files of a project whose SHA-256 is known, the latest deletion last."""
+    rows = catalog.read(
+        f"SELECT detail, {page_rows.FILE_COLUMNS} FROM {_WITH_FILES} {page_rows.OF_PROJECT}"
+        " AND reason='deleted' AND detail!=? AND key=sha256 ORDER BY since, filename",
+        catalog.index_url, project, FORMER_SOURCE,
+    )  # fmt: skip
+    return [DeletedFile(FileRecord(*row), detail != NEVER_LISTED) for detail, *row in rows]
+
+
+def former_entry(catalog: Catalog, record: FileRecord) -> File:
+    """Return a deleted file as its page has listed it, but without its metadata file."""
+    mark = catalog.get_mark(entry_mark(record.index_url, record.key))
+    requires_python, upload_time = json.loads(mark) if mark else (None, None)
+    hashes = {"sha256": record.key}
+    return File(record.filename, record.url, hashes, requires_python, record.size, upload_time)
+
+
+def tombstones_with_hash(catalog: Catalog, sha256: str) -> list[Tombstone]:
+    """Return where any index has deleted a file, and then where one has put it in quarantine."""
+    rows = catalog.read(
+        f"SELECT project, filename, key, reason, detail, since FROM {_WITH_FILES}"
+        " WHERE files.key=? AND reason IN ('deleted', 'quarantined') ORDER BY reason",
+        sha256,
+    )
+    return [Tombstone(row[0], row[1], row[2], Reason(row[3]), *row[4:]) for row in rows]
+
+
+def last_quarantine(catalog: Catalog, project: str) -> str | None:
+    """Return the reason of a project's last quarantine, which may be empty; None if it had none."""
+    return catalog.get_mark(quarantine_mark(catalog.index_url, project))
+
+
+def quarantined_elsewhere(catalog: Catalog) -> set[str]:
+    """Return the projects that have files in quarantine on another index than the node's own."""
+    query = "SELECT DISTINCT project FROM tombstones WHERE reason='quarantined' AND +index_url!=''"
+    return {name for (name,) in catalog.read(query)}
+
+
+def put_never_listed(catalog: Catalog, record: FileRecord, now: float) -> Future[None]:
+    """Record a file that was gone before its page was first stored. An earlier tombstone stays."""
+    quarantine = last_quarantine(catalog, record.project)
+    why = (Reason.DELETED, NEVER_LISTED) if quarantine is None else (Reason.QUARANTINED, quarantine)
+    page = record.index_url, record.project
+
+    def write(connection: sqlite3.Connection) -> None:
+        row = (*page, record.filename, record.key, *why, now)
+        added = connection.execute("INSERT OR IGNORE INTO tombstones VALUES (?,?,?,?,?,?,?)", row)
+        if added.rowcount:
+            connection.execute(page_rows.PUT_FILE, record)
+            page_rows.note_change(connection, *page)
+
+    return catalog.write(write)
