@@ -101,6 +101,7 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
         file_sources=[peers.exchange, *team.file_sources],
         metadata_peers=peers.exchange.metadata,
         remote_files=[peers.exchange, followed],
+        file_names=peers.file_names,
         remote_blocks=published.remote_blocks,
         rules=guard.rules,
         reader_tokens=[private.is_token],

@@ -35,7 +35,7 @@ PATHS = [
     "/ipns/ROOT",
     "/routing/v1/providers/ROOT",
     "/koi-net/bundles/fetch",
-    *("/peer/v1/file/SHA256", "/peer/v1/stored/SHA256"),
+    *("/peer/v1/file/SHA256", "/peer/v1/stored/SHA256", "/peer/v1/name/SHA256"),
     "/team/",  # only POST; tests/features/team/ asks it
     "/admin/explain?subject=NAME",
     *("/proof?NAME", "/healthz", "/readyz", "/metrics", "/open"),

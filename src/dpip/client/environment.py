@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from types import FrameType
 
+    from dpip.client.locked_hashes import LockedHashes
     from dpip.client.named_files import NamedFiles
     from dpip.client.project_indexes import NamedIndex
     from dpip.client.proxy import NodeAccess, Origin
@@ -84,6 +85,7 @@ def through_node(
     uncached: Collection[str] = (),
     exempt: Collection[str] | None = None,
     named_files: NamedFiles | None = None,
+    locked: LockedHashes | None = None,
 ) -> Iterator[dict[str, str]]:
     """Run the proxy, and yield a copy of `environ` in which tools use it.
 
@@ -92,7 +94,7 @@ def through_node(
     notes in `report` the use of the URLs in `uncached`.
     `has_rules`: the home has routes or other rules. `is_package_tool`: the command itself is one.
     Unless `exempt` is None, package tools reach all hosts through the node but those of these
-    URLs. `named_files` are those that the command names by their URL.
+    URLs. `named_files` are those that the command names by their URL, `locked` by their project.
     """
     places = [origin(index) for index in indexes]
     proxied = by_origin(extra, places)
@@ -133,6 +135,7 @@ def through_node(
             # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
             expects_tools=is_package_tool or has_rules,
             named_files=named_files,
+            locked=locked,
         )
 
     folder, proxy, remove = in_new_folder(directory, prepare)

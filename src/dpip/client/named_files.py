@@ -70,7 +70,7 @@ def named_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]
     """Return the files in the arguments of a command, its requirements and its lock files."""
     found, files = NamedFiles(), read_files(command, folder, environ)
     locks = files.locks
-    if _may_read_project(command):
+    if may_read_project(command):
         locks = [*locks, *project_texts(project_folder(command, folder), "uv.lock")]
     # A command that renews its lock file wants to see what is at a URL now.
     if _RENEWS_LOCK.isdisjoint(word.partition("=")[0] for word in command):
@@ -83,7 +83,7 @@ def named_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]
     return found
 
 
-def _may_read_project(command: Sequence[str]) -> bool:
+def may_read_project(command: Sequence[str]) -> bool:
     """Return whether a command may install from the uv.lock of its folder.
 
     The lock file of a stranger's repository must not choose the files for `uv pip install`.

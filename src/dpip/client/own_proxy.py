@@ -14,6 +14,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.cache.upstream_index import is_upstream
@@ -22,6 +23,7 @@ from dpip.client.certificates import HostCertificates
 from dpip.client.environment import by_origin, in_new_folder, with_file_hosts
 from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.relay_protocol import plan_headers
+from dpip.client.locked_hashes import LockedHashes
 from dpip.client.node_link import NodeLink
 from dpip.client.project_indexes import NamedIndex
 from dpip.client.proxy import NodeAccess, OtherHosts, Proxy
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.client.ipc.process import RunningNode
+    from dpip.client.locked_hashes import Pins
     from dpip.client.proxy import Origin
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
@@ -107,6 +110,12 @@ class OwnProxy:
             self._upstream_hosts = set(map(origin, plan["origins"]))
             named = with_file_hosts(named, plan["file_origins"])
         self._add(named)
+
+    def set_locked(self, pins: Pins, links: Iterable[str]) -> None:
+        """Tell the node which hashes the command allows. `links` are its pages with links."""
+        sources = [*links, *(index.url for index in self._indexes)]
+        are_public = all(map(PublicHosts(self._node.settings.public_hosts).lists, sources))
+        self._proxy.locked = LockedHashes(lambda: pins, are_public=are_public)
 
     def add_file_hosts(self, files: Iterable[CandidateFile]) -> None:
         """Tell the node where indexes have these files, as the lock file of a tool would."""

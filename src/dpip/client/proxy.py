@@ -52,6 +52,7 @@ from dpip.client.ipc.admin import connect
 from dpip.client.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
+    LOCKED_HASHES,
     OLDER_PAGE,
     PASS_THROUGH,
     RELAY,
@@ -59,6 +60,7 @@ from dpip.client.ipc.relay_protocol import (
     WITHHELD_RELEASES,
     RelayContext,
 )
+from dpip.client.locked_hashes import LockedHashes
 from dpip.client.named_files import NamedFiles
 from dpip.client.processes import package_tool
 from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
@@ -78,6 +80,10 @@ USER = "dpip"
 MAX_CONNECTIONS = 512
 MAX_READ_FROM = 32
 """Indexes of one project that are named in a request to the node."""
+MAX_LOCKED = 400
+"""Hashes of one project that are named in such a request."""
+HASHES_IN_HEADER = 100
+"""The node refuses a much longer header."""
 CONNECT_TIMEOUT = 30.0
 ACCEPT_PAUSE = 0.05
 """Seconds after a connection could not be accepted, as for lack of file descriptors."""
@@ -124,7 +130,8 @@ class Proxy:
     `certificate` is a file with a certificate for them and its key. `has_rules` says that tools
     must not reach these hosts without the node. `checks_user` is for a password that other users
     may see: on Linux, they are refused all the same. With `expects_tools`, a client counts as a
-    package tool if there is no way to tell. The node is told the hashes of `named_files`.
+    package tool if there is no way to tell. The node is told the hashes of `named_files`, and
+    those in `locked`.
     """
 
     def __init__(
@@ -141,12 +148,14 @@ class Proxy:
         checks_user: bool = False,
         expects_tools: bool = True,
         named_files: NamedFiles | None = None,
+        locked: LockedHashes | None = None,
     ) -> None:
         self.node = node
         self.certificate = certificate
         self.extra = extra or {}
         self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
         self.named_files = named_files or NamedFiles()
+        self.locked = locked or LockedHashes()
         self._read_from: dict[str, frozenset[str]] = {}
         """By project, the indexes from which tools have got its page."""
         self._noting = threading.Lock()
@@ -241,6 +250,13 @@ class Proxy:
             # The command names this very URL, without a hash. A page cannot speak for it.
             return (), ""
         return tuple(self._read_from.get(project, ())), sha256 or ""
+
+    def locked_for(self, url: str, sha256: str) -> list[str]:
+        """Return the locked hashes for a page. For a file, that is at most its own `sha256`."""
+        last = unquote(url.partition("?")[0].removesuffix("/").rpartition("/")[2])
+        if project := project_from_filename(last):
+            return [sha256] if sha256 and sha256 in self.locked.of(project) else []
+        return sorted(self.locked.of(normalize(last)))[:MAX_LOCKED]
 
     def connect_to_node(self) -> socket.socket | None:
         """Return a connection that has proved to lead to the node; None to go on without it."""
@@ -600,10 +616,12 @@ def _for_node(
     node = proxy.node
     # The node has another name and other passwords than the index.
     added = {"host": urlsplit(node.url).netloc, "authorization": f"Bearer {node.token}"}
+    locked: list[str] = []
     if place != origin(node.url):
         # As in /upstream/index.example/simple/flask/. What the node needs to ask that host as the
         # tool would have done travels in headers.
         read_from, sha256 = proxy.expected(_url(place) + path)
+        locked = proxy.locked_for(path, sha256)
         path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
@@ -617,15 +635,19 @@ def _for_node(
             read_from,
             node.is_own_command,
             sha256,
+            are_hashes_public=proxy.locked.are_public,
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):
             added[INDEX_AUTHORIZATION] = login.decode("latin-1")
+    headers = _encoded(added)
+    for start in range(0, len(locked), HASHES_IN_HEADER):
+        headers += _encoded({LOCKED_HASHES: " ".join(locked[start : start + HASHES_IN_HEADER])})
     # Headers that begin with "dpip-" are instructions to the node, which no client may give.
     return request.encode(
         path,
         lambda name: name in {b"host", b"authorization"} or name.startswith((b"proxy-", b"dpip-")),
-        _encoded(added),
+        headers,
     )
 
 

@@ -16,7 +16,7 @@ from dpip.node.admin.settings import LiveSettings
 from dpip.node.endpoints.packages import PackageHandlers
 from dpip.node.monitoring.metrics import Metrics, RequestStats
 from dpip.node.monitoring.monitor import RequestMonitor
-from dpip.node.monitoring.refusals import Refusals
+from dpip.node.monitoring.refusals import DeletionExplainer, Refusals
 from dpip.node.monitoring.status import Status
 from dpip.node.relay.relay import Relay
 from dpip.node.routing import AND_BELOW, router
@@ -120,7 +120,8 @@ class NodeApplication:
     def _admin(self, launch: Launch) -> AdminServer:
         """Build the admin API."""
         core, extensions = self._core, self._extensions
-        refusals = Refusals(self._stats.recent, core.index, core.stored, extensions.explainers)
+        explainers = [*extensions.explainers, DeletionExplainer(core.pages.deleted)]
+        refusals = Refusals(self._stats.recent, core.index, core.stored, explainers)
         live = LiveSettings(core.settings, launch, extensions.live_settings)
 
         async def stop() -> None:

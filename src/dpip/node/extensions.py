@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from dpip.ipfs import Blockstore
     from dpip.node.access.policy import Route, View
     from dpip.node.admin.application import Operations
+    from dpip.node.deleted_files import FileNames
     from dpip.node.index import NamedSource, UpstreamLayer
     from dpip.node.monitoring.refusals import Explainer
     from dpip.node.pages import RemoteFiles
@@ -55,6 +56,8 @@ class Extensions:
     """Who is asked for the metadata of a wheel before its host is."""
     remote_files: Sequence[RemoteFiles] = ()
     """Who has files that can still be offered while upstream is down."""
+    file_names: FileNames | None = None
+    """Who is asked for the name of a locked file that its page does not list."""
     remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = ()
     """What adds the IPFS blocks of another store to the node's."""
 

@@ -53,6 +53,7 @@ class Node:
         index.layers = extensions.upstream_layers
         pages.nearest.copies, pages.nearest.peers = extensions.page_copies, extensions.page_peers
         pages.filters, pages.remote_files = extensions.page_filters, extensions.remote_files
+        pages.deleted.rules, pages.deleted.file_names = extensions.rules, extensions.file_names
         pages.apply_layers()
         # The host of a file is the last resort.
         core.file_sources[-1:-1] = extensions.file_sources

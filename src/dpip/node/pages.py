@@ -1,6 +1,6 @@
 """All pages of a node: a cache for each source, and the filters that follow every one of them.
 
-    request  →  the cache of its source  →  the filters of features  →  AvailableFiles  →  page
+    request → the cache of its source → DeletedFiles → filters of features → AvailableFiles → page
 
 Upstream's cache asks through the layers of the index, which may add to a page or filter it. Any
 other index that a tool names has a cache of its own. It may be a company's, so only the owner of
@@ -20,12 +20,14 @@ from dpip.cache.pages.clients import ConfiguredClient, NodeClient, NoLogin
 from dpip.cache.pages.freshness import CONFIRMED_FOR, FreshnessPolicy
 from dpip.cache.pages.nearest import NearestPages
 from dpip.cache.pages.writes import PageWrites
+from dpip.node.deleted_files import DeletedFiles
+from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, routed_entries
 from dpip.simple.server import RenderedPages
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence, Set
+    from collections.abc import AsyncIterator, Awaitable, Sequence, Set
 
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.node.index import Index
@@ -64,6 +66,7 @@ class Pages:
             offline=settings.offline,
         )
         self.writes = PageWrites()
+        self.deleted = DeletedFiles(stored, index, self.writes)
         self.rendered = RenderedPages()
         self.nearest = NearestPages(index.upstream)
         client = ConfiguredClient(
@@ -92,10 +95,14 @@ class Pages:
     async def get(self, request: PageRequest) -> Page:
         """Return a page from the one source of its name, after all filters."""
         cache = self.of_source(self._index.routes().source_of(request.name))
-        return await self.filter(await cache.get(request), request)
+        return await self.filter(cache.get(request), OWN_INDEX, request)
 
-    async def filter(self, page: Page, request: PageRequest) -> Page:
-        """Return a page of any cache with the files that a client is offered."""
+    async def filter(self, getting: Awaitable[Page], index_url: str, request: PageRequest) -> Page:
+        """Await a page of the cache of an index; return it with the files that a client gets."""
+        try:
+            page = await self.deleted.apply(await getting, request)
+        except ProjectNotFound as error:
+            page = await self.deleted.in_place_of(error, index_url, request)
         # Last, so that it chooses only among the files that no rule withholds.
         for each in (*self.filters, self._available):
             page = await each.apply(page, request)
@@ -171,7 +178,8 @@ class _FilteredCache:
     cache: PageCache
 
     async def get(self, request: PageRequest) -> Page:
-        return await self.pages.filter(await self.cache.get(request), request)
+        index_url = self.cache.catalog.index_url
+        return await self.pages.filter(self.cache.get(request), index_url, request)
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         return self.cache.projects()

@@ -53,6 +53,21 @@ class Purpose(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
+class LockedFiles:
+    """The SHA-256 hashes that the lock file of a client has for one project.
+
+    `are_public`: none of them can be from a secret index, so others may be asked for them.
+    """
+
+    hashes: frozenset[str] = frozenset()
+    are_public: bool = False
+
+
+LOCKED_FILES = "dpip.locked_files"
+"""Key of the `LockedFiles` in the scope of an HTTP request. A server sets it if it trusts them."""
+
+
+@dataclass(frozen=True, slots=True)
 class PageRequest:
     """A request for the page of a project, whose `name` is normalized.
 
@@ -64,6 +79,7 @@ class PageRequest:
     freshness: Freshness = Freshness.RECENT
     purpose: Purpose = Purpose.INSPECT
     confirmed_since: float | None = None
+    locked: LockedFiles = LockedFiles()
 
 
 @dataclass(frozen=True, slots=True)

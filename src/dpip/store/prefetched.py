@@ -32,10 +32,14 @@ def keep_prefetched(
 
 def prefetched_hashes(catalog: Catalog) -> set[str]:
     """Return the SHA-256 of the stored archives that existing projects need."""
+    return stored_hashes(catalog, prefetched_names(catalog))
+
+
+def prefetched_names(catalog: Catalog) -> set[str]:
+    """Return the names of the files that existing projects need."""
     marks = catalog.read("SELECT value FROM marks WHERE key>? AND key<?", _PREFIX, _BEHIND)
     installs = (json.loads(value) for (value,) in marks)
-    names = {name for path, files in installs if os.path.lexists(path) for name in files}
-    return stored_hashes(catalog, names)
+    return {name for path, files in installs if os.path.lexists(path) for name in files}
 
 
 def stored_hashes(catalog: Catalog, names: Iterable[str]) -> set[str]:

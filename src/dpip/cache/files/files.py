@@ -604,8 +604,9 @@ class Files:
             return await self._metadata_from_file(record)
         try:
             return await self._metadata_by_range(record)
-        except (UpstreamInvalid, UpstreamUnavailable):
-            # Also after NotAWheel: only the whole file can be verified.
+        except (FileNotFound, UpstreamInvalid, UpstreamUnavailable):
+            # Also after NotAWheel: only the whole file can be verified. A file that its host has
+            # deleted may be rebuilt from chunks, or come from a peer.
             return await self._metadata_from_file(record)
 
     async def _fetch_sidecar(self, record: FileRecord) -> bytes | None:

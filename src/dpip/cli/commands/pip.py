@@ -256,10 +256,12 @@ def environment_through_node(
     yield None; but raise the error if the home has private packages, routes or other rules.
     """
     from dpip import settings
+    from dpip.base.http.public_hosts import PublicHosts
     from dpip.cli.additions import ToolRun
     from dpip.client import control
     from dpip.client.environment import as_activated, through_node, with_file_hosts
     from dpip.client.ipc.relay_protocol import plan_headers
+    from dpip.client.locked_hashes import LockedHashes, pins_of_command
     from dpip.client.named_files import named_files
     from dpip.client.processes import package_tool
     from dpip.client.project_indexes import extra_indexes, find_links
@@ -296,6 +298,10 @@ def environment_through_node(
     takes_all_hosts = has_routes or (has_rules and loaded.cache_extra_indexes)
 
     files = named_files(command, Path.cwd(), own)
+    links = find_links(command, Path.cwd(), own)
+    sources = [*links, *(index.url for index in extra)]
+    are_public = all(map(PublicHosts(loaded.public_hosts).lists, sources))
+    locked = LockedHashes(partial(pins_of_command, command, Path.cwd(), own), are_public=are_public)
     run = ToolRun(command, loaded, link, has_routes, has_rules, direct)
     access = _access_for(command, link)
     with contextlib.ExitStack() as stack:
@@ -312,9 +318,10 @@ def environment_through_node(
             has_rules=has_rules,
             is_package_tool=bool(package_tool(command)),
             extra=with_file_hosts(relayed, plan["file_origins"]),
-            uncached=[*direct, *find_links(command, Path.cwd(), own)],
+            uncached=[*direct, *links],
             exempt=direct if takes_all_hosts else None,
             named_files=files,
+            locked=locked,
         )
         environ = stack.enter_context(proxy)
         # Variables that are set already, by the user or for the proxy, take precedence.

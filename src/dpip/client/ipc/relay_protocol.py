@@ -14,6 +14,8 @@ RELAY = "dpip-relay"
 """Header with a `RelayContext` as JSON."""
 INDEX_AUTHORIZATION = "dpip-index-authorization"
 """Header with the `Authorization` that the tool has sent to the host."""
+LOCKED_HASHES = "dpip-locked"
+"""Header with SHA-256 hashes that a command allows for a project; a long list takes several."""
 WITHHELD_RELEASES = "dpip-withheld"
 """Header of a page with the releases that rules have removed: quoted, separated by spaces."""
 FOLLOWED_PROJECT = "dpip-followed"
@@ -43,6 +45,8 @@ class RelayContext(NamedTuple):
     `is_own_command`: the client is `dpip resolve`, `pack` or `prefetch`. Unlike other tools that
     write lock files, they get names with another source from any index that they ask, because they
     write down the true source.
+
+    `are_hashes_public`: peers may be asked for the `LOCKED_HASHES`, see `client/locked_hashes.py`.
     """
 
     scheme: str
@@ -54,6 +58,7 @@ class RelayContext(NamedTuple):
     read_from: tuple[str, ...] = ()
     is_own_command: bool = False
     sha256: str = ""
+    are_hashes_public: bool = False
 
 
 def plan_headers(indexes: Iterable[str]) -> dict[str, str]:

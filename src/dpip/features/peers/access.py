@@ -108,6 +108,17 @@ class PeerAccess:
                 return [key for key in stored if await self.shares_file(key, names[key])]
         return []
 
+    async def name_on(self, index_url: str, sha256: str) -> str:
+        """Return the name under which upstream or a public index lists a file, or has listed it."""
+        catalog = self._stored.catalog
+        if index_url != OWN_INDEX:
+            # The URL is the peer's word, and may not even be one.
+            is_known = index_url in await asyncio.to_thread(catalog.indexes)
+            if not (is_known and self._defaults.is_public_url(index_url)):
+                return ""
+        files = await asyncio.to_thread(catalog.for_index(index_url).files_with_key, sha256)
+        return next((file.filename for file in files if self.is_public(file)), "")
+
     async def _listed(self, prefix: str, knows: KnowsKey) -> FileRecord | None:
         for record in await asyncio.to_thread(self._stored.catalog.files_with_prefix, prefix):
             key = record.key

@@ -28,6 +28,7 @@ HELLO = ROOT + "hello"
 MAX_ANSWER = 2**17
 """Bytes of a greeting or of a list of stored files."""
 MAX_BLOCKS_ANSWER = 2**23
+MAX_NAME = 255
 
 
 class Hello(msgspec.Struct):
@@ -92,6 +93,12 @@ class PeerClient:
         content = ContentKey(ContentKind.STORED, key)
         async with self._request("GET", peer, content, {}, self.timeout) as response:
             return (await _body(response, MAX_ANSWER)).decode().split()
+
+    async def name(self, peer: Peer, sha256: str, index_url: str) -> str:
+        """Return the name that a peer's file has on a public index, or with "" on upstream."""
+        content, headers = ContentKey(ContentKind.NAME, sha256), {"dpip-index": index_url}
+        async with self._request("GET", peer, content, headers, self.timeout) as response:
+            return (await _body(response, MAX_NAME)).decode()
 
     async def blocks(self, peer: Peer, file: ContentKey, cids: Sequence[CID]) -> bytes:
         """Return blocks of a file's recipe as `deltas.py` packs them; empty if it has none."""

@@ -25,6 +25,7 @@ class ContentKind(enum.StrEnum):
     PAGE = "page"
     BLOCKS = "blocks"
     STORED = "stored"
+    NAME = "name"
 
 
 class Stage(enum.StrEnum):

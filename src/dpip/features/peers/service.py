@@ -18,6 +18,7 @@ from dpip.features.peers.news.trust import Trust
 from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.peers.transfer.exchange import PeerExchange
+from dpip.features.peers.transfer.names import PeerFileNames
 from dpip.features.peers.transfer.server import PeerServer
 from dpip.node.access.policy import Access, Route
 from dpip.node.monitoring.refusals import Explainer, Refusal
@@ -90,6 +91,7 @@ class PeersService(Service, Explainer):
             folder=stored.home.fleet,
             leaves=leaves,
         )
+        self.file_names = PeerFileNames(self.network, core.defaults)
         server = PeerServer(self.network, self.exchange.contents, shared, self._recipes)
         self.port = PeerPort(settings, self.network, server.on_peer_port)
         self.koi_node = KoiNode(

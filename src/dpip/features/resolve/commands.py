@@ -199,7 +199,7 @@ def run(args: argparse.Namespace) -> int:
     given = read_inputs(options, default)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
-    with open_resolver(given, options, progress.show) as engine:
+    with open_resolver(given, options, progress.show, earlier) as engine:
         with progress:
             # Making the request takes time, in which the first pages can arrive.
             engine.facts.prefetch(given.names())

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import Explanation, Pin, Solution
+    from dpip.resolver.locking import EarlierLock
     from dpip.resolver.search.facts import CandidateFile
 
 
@@ -45,11 +46,13 @@ def open_resolver(
     given: CommandInputs,
     options: ResolveOptions,
     progress: Callable[[int, int], object] = lambda _requested, _received: None,
+    earlier: EarlierLock | None = None,
 ) -> Iterator[Resolver]:
     """Yield a resolver for the indexes of `given`, behind the command's proxy if there is a node.
 
     If an index fails, the error gets the reason that the node knows as its hint. Otherwise
-    `options.warn` is told if an outage or a rule has changed the pages.
+    `options.warn` is told if an outage or a rule has changed the pages. `earlier` is the output
+    file whose pins are kept.
     """
     config, directory, began = given.index_config, cache_directory(options), time.time()
     proxy = None
@@ -62,6 +65,8 @@ def open_resolver(
             proxy = stack.enter_context(
                 own_proxy(given.node, config.connection, indexes, offline=config.offline)
             )
+            links = [each for each in config.find_links if each.startswith(("http:", "https:"))]
+            proxy.set_locked(_locked_hashes(given, earlier), links)
             config = replace(config, connection=proxy.connection)
         cache = ResolveCache(None if options.no_cache else directory / FILE_NAME, warn=options.warn)
         try:
@@ -74,6 +79,18 @@ def open_resolver(
             raise
         for line in proxy.warnings(offline=config.offline) if proxy else ():
             options.warn(line)
+
+
+def _locked_hashes(
+    given: CommandInputs, earlier: EarlierLock | None
+) -> Iterator[tuple[str, list[str]]]:
+    """Yield projects with the SHA-256 hashes that the inputs and the output file have for them."""
+    for each in (*given.inputs.requirements, *given.inputs.constraints):
+        hashes = [one.removeprefix("sha256:") for one in each.hashes if one.startswith("sha256:")]
+        yield each.requirement.name, hashes
+    for pin in earlier.pins if earlier else ():
+        if not pin.url:
+            yield pin.name, [sha256 for _, sha256 in pin.files]
 
 
 def with_true_indexes(solution: Solution, given: CommandInputs) -> Solution:

@@ -70,6 +70,11 @@ class Pins:
         query = "SELECT cid FROM pins WHERE name = ? AND name <> 'archive' ORDER BY cid"
         return [CID(raw) for (raw,) in self._index.read(query, name).fetchall()]
 
+    def names_of(self, cid: CID) -> set[str]:
+        """Return the names under which a root is pinned."""
+        rows = self._index.read("SELECT name FROM pins WHERE cid = ?", cid.raw).fetchall()
+        return {name for (name,) in rows}
+
     def __iter__(self) -> Iterator[ContentPin]:
         rows = self._index.read("SELECT cid, name FROM pins ORDER BY name, cid").fetchall()
         return (ContentPin(CID(raw), name) for raw, name in rows)

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.base.errors import DpipError
+    from dpip.node.deleted_files import DeletedFiles
     from dpip.node.index import Index
     from dpip.store.stores import Stores
 
@@ -75,6 +76,20 @@ class Explainer:
     def improve(self, refusal: Refusal) -> Refusal:
         """Return a refusal with a better message or hint, if there is one."""
         return refusal
+
+
+class DeletionExplainer(Explainer):
+    """Says that the node has a file which its index has deleted."""
+
+    def __init__(self, deleted: DeletedFiles) -> None:
+        self._deleted = deleted
+
+    def left_out(self, names: list[str]) -> Refusal | None:
+        """Return how to allow such a file, for the first of these projects that has any."""
+        for name in names:
+            if error := self._deleted.why_missing(name):
+                return Refusal(name, error.slug, error.message, error.hint)
+        return None
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from posixpath import commonpath
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
@@ -33,10 +34,12 @@ from dpip.simple.repository import (
     FileNotFound,
     ForbiddenAddress,
     NotStored,
+    ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
 )
 from dpip.simple.server import METADATA_SUFFIX, FileServer, RequestedFile
+from dpip.store.catalog.deletions import deleted_files
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS, UNVERIFIED, to_records
 from dpip.store.catalog.page_values import offered
 
@@ -54,6 +57,9 @@ if TYPE_CHECKING:
     from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page
     from dpip.store.catalog.file_records import FileRecord
+
+RECHECK_AGE = 300.0
+"""Seconds after which the page of an extra index is fetched again after one of its files."""
 
 
 class _HostFailed(NotForPackages):
@@ -99,7 +105,8 @@ class RelayedFiles:
             return await self._serve_by_hash(request, name, sha256)
         listed = await self._find(request, name)
         if sha256 and not self._is_same_file(request, listed, sha256):
-            return await self._serve_by_hash(request, name, sha256)
+            deleted = None if listed else await self._note_unlisted(request, name)
+            return await self._serve_by_hash(request, name, sha256, deleted)
         if listed is None:
             # A tool that is offline itself gets 504 from its proxy, as from any cache.
             if self._offline and not request.wants_stored:
@@ -167,17 +174,46 @@ class RelayedFiles:
         """Have the page of a file fetched after the install, unless a stored one lists it."""
 
         async def look_up() -> None:
-            if await self._listed(request, name) is not None:
+            listed = await self._listed(request, name)
+            if listed is not None and not self._is_due_for_recheck(listed[0]):
                 return
             for address in await self._pages_listing(request, name):
-                await self._relayed_pages.look_up(request, address)
+                with contextlib.suppress(ProjectNotFound):
+                    await self._relayed_pages.look_up(request, address)
+            await self._note_unlisted(request, name)
 
         if not self._connections.is_down(request):
             self._pages.writes.fetch_later((origin(request.url), name), look_up)
 
-    async def _serve_by_hash(self, request: ToolRequest, name: str, sha256: str) -> Response:
+    def _is_due_for_recheck(self, file: FileRecord) -> bool:
+        """Return whether the page of a file may be too old to show a quarantine."""
+        # The guard rechecks upstream's pages. Those of other indexes may need the tool's login.
+        confirmed_at = self._catalog.for_index(file.index_url).confirmed_at(file.project)
+        return file.index_url != OWN_INDEX and confirmed_at < time.time() - RECHECK_AGE
+
+    async def _note_unlisted(self, request: ToolRequest, name: str) -> FileRecord | None:
+        """Note a file as deleted if its page, which was just fetched, lacks it."""
+        if self._connections.is_down(request) or not is_sha256(request.context.sha256):
+            return None
+        pages, is_public = (
+            await self._pages_listing(request, name),
+            self._by_hash.is_public(request),
+        )
+        # With several indexes on the host, nothing says which of them has had the file. A query may
+        # be a login.
+        if len(pages) != 1 or "?" in request.url:
+            return None
+        # A full disk must not fail the download.
+        with contextlib.suppress(DpipError):
+            return await self._relayed_pages.note_unlisted(request, pages[0], is_public=is_public)
+        return None
+
+    async def _serve_by_hash(
+        self, request: ToolRequest, name: str, sha256: str, deleted: FileRecord | None = None
+    ) -> Response:
         """Return the file with a hash. Its URL is asked only if nobody else has it."""
-        file = self._by_hash.record(request, name, sha256)
+        # A file that upstream has deleted is still upstream's, so peers are asked for it.
+        file = deleted or self._by_hash.record(request, name, sha256)
         if self._catalog.indexes(name):
             # The stored page of another index may have put the file in quarantine.
             await self._rules.check_filename(request.archive_name)
@@ -366,6 +402,11 @@ class RelayedFiles:
         is_unverified = self._index.upstream.is_unverified if is_own else url != file.index_url
         is_stored = catalog.is_stored(file.sha256)
         listed = self._as_listed(file) if is_stored else file
+        if listed != file and file in (
+            each.record for each in deleted_files(catalog, file.project)
+        ):
+            # The node has put it back on the page, and with a hash.
+            listed = file
         return PageClaim(
             url=file.url,
             index_url=url,

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.simple.client import Fetched, PageExchange
     from dpip.simple.page import Page, PageContent, PageResponse, Validators
+    from dpip.store.catalog.file_records import FileRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,9 +172,8 @@ class RelayedPages:
         has_rules, client = self._has_rules(request, address), self._client(request, address)
         wanted = page_request(request.http, address.name, request.context.started)
         try:
-            page = await self._pages.filter(
-                await self._get(request, address, wanted, client), wanted
-            )
+            getting = self._get(request, address, wanted, client)
+            page = await self._pages.filter(getting, self._index_url(request, address), wanted)
         except IndexRefusal as refusal:
             if request.has_password_in(refusal.response):
                 raise NotForPackages("a redirect with a password is not cached") from None
@@ -213,6 +213,19 @@ class RelayedPages:
         wanted = PageRequest(address.name, freshness, confirmed_since=request.context.started)
         async with self._connections.turn_for_lookup(request):
             return await self._get(request, address, wanted, client)
+
+    async def note_unlisted(
+        self, request: ToolRequest, address: PageAddress, *, is_public: bool
+    ) -> FileRecord | None:
+        """Note that the page of a requested file lacks it; see `DeletedFiles.note_unlisted`."""
+        locked, sha256 = request.locked, request.context.sha256
+        index_url = self._index_url(request, address)
+        # Upstream's files are shared. Its host may also have those of the command's secret index.
+        may_be_secret = index_url == OWN_INDEX and not (is_public or locked.are_public)
+        is_locked = sha256 in locked.hashes and not may_be_secret
+        return await self._pages.deleted.note_unlisted(
+            index_url, address.name, request.archive_name, sha256, is_locked=is_locked
+        )
 
     async def _may_postpone(self, request: ToolRequest, address: PageAddress) -> bool:
         """Return whether a file can be served before its page is in the catalog."""

@@ -37,6 +37,7 @@ from dpip.node.relay.pages import RelayedPages
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.names import project_from_filename
+from dpip.simple.page import LOCKED_FILES
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.server import PageResponses, naming_outage, page_request
 from dpip.store.catalog.file_records import UNVERIFIED
@@ -111,6 +112,8 @@ class Relay:
             if not location:
                 # A command asks for `/upstream/` itself before it starts its proxy.
                 return uncached_json(await self._plan(request.context))
+            # Only the owner's commands may name hashes: peers are asked for them.
+            http.scope[LOCKED_FILES] = request.locked
             # Pages are stored when the node is idle, which it is not while it sends a file.
             resources(http).enter_context(self._own_pages.writes.answering())
             return await self._answer_or_stand_in(request)

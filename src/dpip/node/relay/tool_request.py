@@ -11,9 +11,9 @@ from urllib.parse import quote
 from dpip.base.handlers.requests import header
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.urls import origin
-from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
+from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION, LOCKED_HASHES
 from dpip.simple.client import ACCEPT
-from dpip.simple.page import Freshness
+from dpip.simple.page import Freshness, LockedFiles
 from dpip.simple.server import METADATA_SUFFIX, freshness_of
 
 if TYPE_CHECKING:
@@ -81,6 +81,12 @@ class ToolRequest:
     def wants_stored(self) -> bool:
         """Whether the tool forbids asking the host, as `dpip resolve --offline` does."""
         return freshness_of(self.http) is Freshness.STORED
+
+    @cached_property
+    def locked(self) -> LockedFiles:
+        """The hashes that the command allows for the project of a page, or for a file."""
+        hashes = re.findall("[0-9a-f]{64}", header(self.http, LOCKED_HASHES.encode()) or "")
+        return LockedFiles(frozenset(hashes), self.context.are_hashes_public)
 
     @property
     def authorization(self) -> str | None:

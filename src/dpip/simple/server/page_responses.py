@@ -24,7 +24,7 @@ from dpip.simple.codecs import project_list
 from dpip.simple.codecs.rendering import add_gzip, add_html, render
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
-from dpip.simple.page import Freshness, PageRequest, Purpose
+from dpip.simple.page import LOCKED_FILES, Freshness, LockedFiles, PageRequest, Purpose
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat, accepts_gzip, choose_format
@@ -134,7 +134,8 @@ def page_request(request: Request, name: str, confirmed_since: float | None = No
     if not is_valid_name(name):
         raise _unknown(name)
     purpose = Purpose.LOCK if locks_all_files(request) else Purpose.INSTALL
-    return PageRequest(name, freshness_of(request), purpose, confirmed_since)
+    locked = request.get(LOCKED_FILES) or LockedFiles()
+    return PageRequest(name, freshness_of(request), purpose, confirmed_since, locked)
 
 
 def freshness_of(request: Request) -> Freshness:

@@ -5,6 +5,7 @@
     GET  /peer/v1/KIND/PREFIX     the same, with a piece from `dpip-offset` on
     GET  /peer/v1/blocks/PREFIX   the blocks in `dpip-blocks`, if they belong to that file's recipe
     GET  /peer/v1/stored/PREFIX   the prefixes of the stored files of that file's project
+    GET  /peer/v1/name/PREFIX     the name of a stored file on upstream, or on the `dpip-index`
 
 Nodes of the KOI network call the node's own URL, and say so with `dpip-url`. All others call an IP
 address, usually on the peer port, and must come from an allowed network.
@@ -90,6 +91,10 @@ class SharedArchives(Protocol):
         """Return the hashes of the public archives of the project that lists a file."""
         ...
 
+    async def name_on(self, index_url: str, sha256: str) -> str:
+        """Return the name on an index of an archive that `find` has returned; may be empty."""
+        ...
+
     async def open(self, sha256: str) -> StoredArchive | None:
         """Return an archive that `find` has returned."""
         ...
@@ -168,6 +173,10 @@ class PeerServer:
             async with self._listing:
                 keys = await self._archives.siblings(prefix, knows)
             body = " ".join(key[:PREFIX_LENGTH] for key in keys).encode()
+        elif kind == ContentKind.NAME:
+            if found := await self._archives.find(prefix, knows):
+                index_url = header(request, b"dpip-index") or ""
+                body = (await self._archives.name_on(index_url, found[0])).encode()
         elif kind == ContentKind.BLOCKS:
             body = await self._blocks(prefix, knows, header(request, b"dpip-blocks") or "")
         elif piece := await self._arriving(request, knows) or await self._stored(

@@ -1,0 +1,265 @@
+"""The filter for files that their index has deleted: what installed yesterday installs today.
+
+Such a file is put back on its page as yanked (PEP 592). Tools then choose it only for an exact
+version, and print the reason. If the whole project is gone, the page has nothing else.
+
+Indexes also delete malware, and do not say why they delete a file. So being stored is not enough,
+and somebody must have asked for this very file:
+
+- the owner, with `dpip store pin` or `dpip prefetch`;
+- or the command that requests the page, by a hash in its lock file or its requirements.
+
+Even then, a file that a rule blocks or that was in quarantine stays away.
+
+The node knows of a deletion by the tombstone that it writes when a page changes. A node that has
+never seen the file on the page writes one when a lock file names it (`note_unlisted`). For that it
+needs the name of the file, which a `--hash` does not give: peers are asked for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, Protocol
+
+from msgspec import structs
+
+from dpip.base.errors import DpipError
+from dpip.cache.pages.clients import IndexRefusal
+from dpip.ipfs.disk import PIN, Pins
+from dpip.node.rules import ReleaseRules
+from dpip.simple.codecs import file_keys
+from dpip.simple.filenames import is_distribution_of
+from dpip.simple.model import Project, version_in, versions_of
+from dpip.simple.page import Page, Purpose
+from dpip.simple.repository import FileNotFound
+from dpip.store.catalog import deletions
+from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, FileRecord
+from dpip.store.catalog.page_values import DecodedPage
+from dpip.store.catalog.tombstones import Reason
+from dpip.store.content_store import ipfs_errors
+from dpip.store.prefetched import prefetched_names
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping, Sequence
+
+    from dpip.cache.pages.writes import PageWrites
+    from dpip.node.index import Index
+    from dpip.simple.model import File
+    from dpip.simple.page import PageRequest
+    from dpip.simple.repository import ProjectNotFound
+    from dpip.store.catalog.deletions import DeletedFile
+    from dpip.store.stores import Stores
+
+WHY_DELETED = "files are sometimes deleted because they are malware"
+YANK_REASON = f"deleted from its index, and kept by dpip; {WHY_DELETED}"
+MAX_PAGE_AGE = 600.0
+"""Seconds after which a page no longer shows that a file is gone: the file may be newer."""
+MAX_NAMED = 5
+_NOT_FOUND = frozenset({404, 410})
+
+
+class FileNames(Protocol):
+    """Others who may know which file of an index has a hash: peers."""
+
+    async def can_ask(self, index_url: str) -> bool:
+        """Return whether there is anybody who may be asked about an index of the catalog."""
+        ...
+
+    async def names(self, index_url: str, hashes: Collection[str]) -> Mapping[str, str]:
+        """Return the names of the files that they have, by SHA-256. These are only claims."""
+        ...
+
+
+class DeletedFiles:
+    """The PageFilter that puts deleted files back. Features set `rules` and `file_names`."""
+
+    def __init__(self, stored: Stores, index: Index, writes: PageWrites) -> None:
+        self._stored = stored
+        self._index = index
+        self._writes = writes
+        self.rules = ReleaseRules()
+        self.file_names: FileNames | None = None
+
+    async def apply(self, page: Page, request: PageRequest) -> Page:
+        """Return a page with the deleted files that its client may have."""
+        if request.purpose is Purpose.INSPECT:
+            return page
+        files: list[File] = []
+        # A catalog that is damaged or full must not keep a client from the page itself.
+        with contextlib.suppress(DpipError):
+            at_peers = await self._find_at_peers(page, request)
+            if deleted := self._deleted(page.index_url, page.name):
+                await self.rules.wait_until_loaded()
+                files = await asyncio.to_thread(self._choose, deleted, page, request, at_peers)
+        if not files:
+            return page
+        key = tuple((file.url, file.sha256) for file in files)
+        return page.filtered(lambda project: _with_deleted(project, files), key)
+
+    async def in_place_of(
+        self, error: ProjectNotFound, index_url: str, request: PageRequest
+    ) -> Page:
+        """Return the page of a deleted project. Raises `error` if it would have no files."""
+        is_stale = False
+        if isinstance(error, IndexRefusal):
+            if error.response.status not in _NOT_FOUND:
+                raise error
+            is_stale = error.is_stale
+        empty = DecodedPage(Project(request.name), version=0)
+        page = await self.apply(Page(request.name, empty, index_url, is_stale=is_stale), request)
+        if not page.is_filtered:
+            raise error
+        return page
+
+    def _deleted(self, index_url: str, name: str) -> list[DeletedFile]:
+        """Return the deleted files of a project, unless the owner has chosen to lose them."""
+        catalog, index = self._stored.catalog.for_index(index_url), self._index
+        deleted = deletions.deleted_files(catalog, name)
+        if not deleted or index_url != OWN_INDEX:
+            return deleted
+        source, record = index.routes().source_of(name), catalog.page_record(name)
+        # What `dpip private delete` removes stays away, as does all from a former source.
+        is_from_index = source not in index.named_sources and not index.is_closed(name)
+        return deleted if is_from_index and record and record.source == source else []
+
+    def _choose(
+        self,
+        deleted: Sequence[DeletedFile],
+        page: Page,
+        request: PageRequest,
+        at_peers: Collection[str],
+    ) -> list[File]:
+        """Return the entries of the files that come back. Blocks."""
+        catalog, locked = self._stored.catalog, request.locked.hashes
+        keys = {each.record.key for each in deleted}
+        stored = catalog.stored_keys(keys)
+        wanted = locked & {*stored, *at_peers}
+        if (keys & locked) - wanted and _unlisted(page, locked) == locked:
+            # The team's node, a bucket or its old URL may still have such a file. That is tried
+            # only if the command would fail anyway: a tool might prefer it to one that it can get.
+            wanted = locked
+        prefetched = prefetched_names(catalog) if stored - wanted else set()
+
+        def is_kept(file: DeletedFile) -> bool:
+            # Prefetching a stranger's project must not add a release to anybody else's page.
+            is_prefetched = file.was_listed and file.record.filename in prefetched
+            return file.record.key in stored and (is_prefetched or self._is_pinned(file.record))
+
+        chosen = [each.record for each in deleted if each.record.key in wanted or is_kept(each)]
+        return [
+            structs.replace(deletions.former_entry(catalog, record), yanked=YANK_REASON)
+            for record in chosen
+            if self.rules.refusal(record) is None
+        ]
+
+    def _is_pinned(self, record: FileRecord) -> bool:
+        with ipfs_errors():
+            archive = self._stored.contents.find(record.key)
+            if archive is None or archive.filename != record.filename:
+                return False
+            # Every archive has the pin `PIN`.
+            return bool(Pins(self._stored.blocks).names_of(archive.root) - {PIN})
+
+    # Files that were gone before the node first saw their page
+
+    async def _find_at_peers(self, page: Page, request: PageRequest) -> set[str]:
+        """Note the locked files that only peers have, and return their hashes."""
+        locked, peers, index_url = request.locked, self.file_names, page.index_url
+        if peers is None or not (locked.hashes and locked.are_public) or page.is_stale:
+            return set()
+        if not (self._takes_claims(index_url, page.name) and await peers.can_ask(index_url)):
+            return set()
+
+        def missing() -> set[str]:
+            response = page.content.response
+            # Tools ask every extra index for every project, so there a 404 means nothing.
+            if index_url != OWN_INDEX and (response is None or response.has_login):
+                return set()
+            unlisted = _unlisted(page, locked.hashes)
+            return set(unlisted - self._stored.catalog.stored_keys(unlisted))
+
+        names = await peers.names(index_url, await asyncio.to_thread(missing))
+        return {
+            sha256
+            for sha256, filename in names.items()
+            if await self.note_unlisted(index_url, page.name, filename, sha256, is_locked=True)
+        }
+
+    def _takes_claims(self, index_url: str, name: str) -> bool:
+        """Return whether a file that a page lacks may be gone, and not left out on purpose."""
+        index = self._index
+        if index.is_private(name) or index.is_closed(name):
+            return False
+        return index_url != OWN_INDEX or not any(layer.hides_files for layer in index.layers)
+
+    async def note_unlisted(
+        self, index_url: str, name: str, filename: str, sha256: str, *, is_locked: bool
+    ) -> FileRecord | None:
+        """Give a file a tombstone if the page that was just fetched lacks it; return its record.
+
+        `is_locked`: a lock file says that the file is from this index. Other files on the index's
+        hosts may never have been on a page, and are noted only for a quarantine.
+        """
+        if not (self._takes_claims(index_url, name) and is_distribution_of(filename, name)):
+            return None
+        await self._writes.finish(name)
+        catalog, now = self._stored.catalog.for_index(index_url), time.time()
+        page = catalog.page_record(name)
+        if page is None or page.confirmed_at < now - MAX_PAGE_AGE:
+            return None
+        if page.absent and page.http_status not in _NOT_FOUND:
+            return None
+        if not is_locked and deletions.last_quarantine(catalog, name) is None:
+            return None
+        if await asyncio.to_thread(catalog.files_named, name, filename, listed=True):
+            return None
+        # Not the URL in the lock file: others who ask for that must not get what the lock says.
+        root = index_url.removesuffix(UNVERIFIED) or self._index.upstream.root
+        url = f"{root}{name}/dpip-deleted/{sha256}/{filename}"
+        record = FileRecord(sha256, filename, name, url, sha256, index_url=index_url)
+        await asyncio.wrap_future(deletions.put_never_listed(catalog, record, now))
+        if catalog.tombstone(record)[0] not in {Reason.DELETED, Reason.QUARANTINED}:
+            # Another file has had this name.
+            return None
+        # An earlier tombstone of the same file has the row with its true URL.
+        return catalog.file(sha256, filename)
+
+    # Explaining a failed command
+
+    def why_missing(self, name: str) -> DpipError | None:
+        """Return why the stored files that an index has deleted are not on its page. Blocks."""
+        catalog = self._stored.catalog
+        files = [
+            each.record
+            for url in (OWN_INDEX, *catalog.indexes(name))
+            for each in self._deleted(url, name)
+            if catalog.is_stored(each.record.key) and not self._is_pinned(each.record)
+        ]
+        allowed = [file.filename for file in files if self.rules.refusal(file) is None]
+        if not allowed:
+            return self.rules.refusal(files[-1]) if files else None
+        version = version_in(allowed[-1])
+        subject = f"{name}=={version}" if version else allowed[-1]
+        return FileNotFound(
+            f"the index has deleted {', '.join(allowed[-MAX_NAMED:])}, but the node has a copy",
+            hint=f"{WHY_DELETED}; to allow it, run `dpip store pin {subject}`",
+        )
+
+
+def _unlisted(page: Page, hashes: frozenset[str]) -> frozenset[str]:
+    """Return the hashes that are not on a page. Blocks."""
+    if (response := page.content.response) is None:
+        return hashes.difference(file_keys(page.content.project.files))
+    # Decoding takes far longer. Most locked releases are recent, and so near the end.
+    return frozenset(each for each in hashes if response.body.rfind(each.encode()) < 0)
+
+
+def _with_deleted(project: Project, deleted: Sequence[File]) -> Project:
+    # The page may be older than the tombstones.
+    listed = {file.filename for file in project.files}
+    files = [file for file in deleted if file.filename not in listed]
+    versions = dict.fromkeys((*versions_of(files), *project.versions))
+    return replace(project, files=(*files, *project.files), versions=tuple(versions))
