@@ -21,7 +21,7 @@ from urllib.parse import unquote
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root, origin, without_credentials
-from dpip.client.command_files import project_folder, project_texts, read_files
+from dpip.client.command_files import CommandFiles, project_folder, project_texts, read_files
 from dpip.client.processes import package_tool
 from dpip.resolver.project_files import ProjectFiles, hashes_in
 
@@ -128,9 +128,7 @@ def as_requested(url: str) -> str:
 def named_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> NamedFiles:
     """Return the files in a command's arguments, requirements, scripts, project and lock files."""
     found, files = NamedFiles(), read_files(command, folder, environ)
-    locks = [*files.locks, *_texts(Path(f"{path}.lock") for path in files.scripts)]
-    if _may_read_project(command):
-        locks += project_texts(project_folder(command, folder), "uv.lock")
+    locks = lock_texts(command, folder, files)
     # A command that renews its lock file wants to see what is at a URL now.
     if _RENEWS_LOCK.isdisjoint(word.partition("=")[0] for word in command):
         for text in locks:
@@ -144,6 +142,14 @@ def named_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]
     for text in (*command, *(text for text in files.texts if text not in locks)):
         _add_requirements(found, text, environ)
     return found
+
+
+def lock_texts(command: Sequence[str], folder: Path, files: CommandFiles) -> list[str]:
+    """Return the lock files of a command: those it names, and those of its scripts and project."""
+    locks = [*files.locks, *_texts(Path(f"{path}.lock") for path in files.scripts)]
+    if _may_read_project(command):
+        locks += project_texts(project_folder(command, folder), "uv.lock")
+    return locks
 
 
 def _may_read_project(command: Sequence[str]) -> bool:

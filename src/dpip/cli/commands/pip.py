@@ -35,6 +35,7 @@ from dpip.home import Home
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
+    from dpip.client.locked_hashes import LockedHashes
     from dpip.client.named_files import NamedFiles
     from dpip.client.node_link import NodeLink
     from dpip.client.project_indexes import NamedIndex
@@ -319,6 +320,7 @@ def environment_through_node(
             uncached=[*direct, *links],
             exempt=direct if takes_all_hosts else None,
             named_files=files,
+            locked=_locked_hashes(command, own, loaded, [*links, *(each.url for each in extra)]),
         )
         environ = stack.enter_context(proxy)
         # Variables that are set already, by the user or for the proxy, take precedence.
@@ -392,6 +394,17 @@ def _is_relayed(
     # poetry's auth.toml. The cache alone is not worth a failed install.
     needs_tools_certificates = has_own_tls and index.url.startswith("https:")
     return not needs_tools_certificates
+
+
+def _locked_hashes(
+    command: Sequence[str], environ: Mapping[str, str], loaded: Settings, sources: Sequence[str]
+) -> LockedHashes:
+    """Return the hashes that a command allows. `sources` are its extra indexes and link pages."""
+    from dpip.base.http.public_hosts import PublicHosts
+    from dpip.client.locked_hashes import LockedHashes, pins_of_command
+
+    read = partial(pins_of_command, command, Path.cwd(), environ)
+    return LockedHashes(read, are_public=all(map(PublicHosts(loaded.public_hosts).lists, sources)))
 
 
 def _hosts_of_files(

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.simple.client import Fetched, PageExchange
     from dpip.simple.page import Page, PageContent, PageResponse, Validators
+    from dpip.store.catalog.file_records import FileRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,9 +194,12 @@ class RelayedPages:
             raise NotForPackages("only complete pages are cached")
         has_rules, client = self._has_rules(request, address), self._client(request, address)
         wanted = page_request(request.http, address.name, request.context.started)
-        choose_files = self.links.apply if address.name == LINKS else self._pages.filter
         try:
-            page = await choose_files(await self._get(request, address, wanted, client), wanted)
+            getting = self._get(request, address, wanted, client)
+            if address.name == LINKS:
+                page = await self.links.apply(await getting, wanted)
+            else:
+                page = await self._pages.filter(getting, self._index_url(request, address), wanted)
         except IndexRefusal as refusal:
             if request.has_password_in(refusal.response):
                 raise NotForPackages("a redirect with a password is not cached") from None
@@ -235,6 +239,19 @@ class RelayedPages:
         wanted = PageRequest(address.name, freshness, confirmed_since=request.context.started)
         async with self._connections.turn_for_lookup(request):
             return await self._get(request, address, wanted, client)
+
+    async def note_unlisted(
+        self, request: ToolRequest, address: PageAddress, *, is_public: bool
+    ) -> FileRecord | None:
+        """Note that the page of a requested file lacks it; see `DeletedFiles.note_unlisted`."""
+        locked, sha256 = request.locked, request.context.sha256
+        index_url = self._index_url(request, address)
+        # Upstream's files are shared. Its host may also have those of the command's secret index.
+        may_be_secret = index_url == OWN_INDEX and not (is_public or locked.are_public)
+        is_locked = sha256 in locked.hashes and not may_be_secret
+        return await self._pages.deleted.note_unlisted(
+            index_url, address.name, request.archive_name, sha256, is_locked=is_locked
+        )
 
     async def _may_postpone(self, request: ToolRequest, address: PageAddress) -> bool:
         """Return whether a file can be served before its page is in the catalog."""
