@@ -5,9 +5,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Any, Literal, get_args
-
-import msgspec
+from typing import Annotated, Any, Literal, NamedTuple, get_args
 
 from dpip.base.errors import UsageError
 from dpip.base.invitation import Invitation
@@ -89,11 +87,11 @@ def _parse_log_level(text: str) -> str:
     return _parse_choice(text, get_args(_Level), _LEVELS)
 
 
-def _parse_list(text: str) -> list[str]:
-    return [part.strip() for part in text.split(",") if part.strip()]
+def _parse_list(text: str) -> tuple[str, ...]:
+    return tuple(part.strip() for part in text.split(",") if part.strip())
 
 
-def _parse_hosts(text: str) -> list[str]:
+def _parse_hosts(text: str) -> tuple[str, ...]:
     from dpip.base.http.public_hosts import PublicHosts  # noqa: PLC0415 - rarely needed
 
     entries = _parse_list(text)
@@ -144,9 +142,17 @@ def _checked_by(parse: Callable[[str], object]) -> Callable[[str], str]:
     return check
 
 
-def _kind(description: str, parse: Callable[[str], object], **bounds: Any) -> msgspec.Meta:
-    """Describe a type of setting: its name in errors, how text becomes a value, and its bounds."""
-    return msgspec.Meta(description=description, extra={"parse": parse}, **bounds)
+class _Kind(NamedTuple):
+    """A type of setting: its name in errors, how text becomes a value, and its bounds."""
+
+    description: str
+    parse: Callable[[str], object]
+    bounds: dict[str, Any]
+    """Arguments of `msgspec.Meta`."""
+
+
+def _kind(description: str, parse: Callable[[str], object], **bounds: Any) -> _Kind:
+    return _Kind(description, parse, bounds)
 
 
 Directory = Annotated[Path, _kind("a path", Path)]
@@ -160,7 +166,7 @@ Seconds = Annotated[float, _kind("a duration such as 30s or 5m", parse_seconds, 
 Timeout = Annotated[float, _kind("a duration of at most 1d", parse_seconds, ge=0, le=86400)]
 Size = Annotated[int, _kind("a size such as 500MB or 10GB", parse_size, ge=0)]
 PositiveSize = Annotated[int, _kind("a size above 0, such as 500MB", parse_size, gt=0)]
-OptionalSize = Annotated[Size | None, _kind("a size such as 500MB or 10GB", parse_size)]
+OptionalSize = Annotated[int | None, _kind("a size such as 500MB or 10GB", parse_size, ge=0)]
 Duration = Annotated[str, _kind("a duration such as '7 days'", _checked_by(parse_duration))]
 IndexUrl = Annotated[str | None, _kind("a URL", _parse_index_url)]
 Cluster = Annotated[str, _kind("a DNS name or a URL", _checked_by(cluster_address))]
@@ -291,7 +297,7 @@ def load(
     environ = os.environ if environ is None else environ
     home = find_home(given.get("home"), environ)
     merged = {**from_file(Home(home).config), **_from_environment(environ), **given}
-    merged["home"] = home
+    merged["home"] = str(home)
     values = {key: coerce(key, value) for key, value in merged.items()}
     return Settings(**values, timeouts=Timeouts.from_environment(environ))
 
@@ -415,17 +421,32 @@ def coerce(name: str, value: Any) -> Any:
     Raises UsageError for an unknown setting or an invalid value.
     """
     check_name(name)
-    annotation = Settings.__annotations__[name]
-    (kind,) = annotation.__metadata__
+    value_type, kind = get_args(Settings.__annotations__[name])
     try:
-        parsed = kind.extra["parse"](value) if isinstance(value, str) else value
+        parsed = kind.parse(value) if isinstance(value, str) else value
         if _is_size(name) and str(value).strip().isdecimal() and 0 < parsed < 10**6:
             # Nobody means 20 bytes, and such a limit would empty the store.
             hint = f"add a unit, as in {parsed}MB or {parsed}GB"
             raise UsageError(f"{value!r} would be a number of bytes", hint=hint)
-        return msgspec.convert(parsed, annotation)
+        if isinstance(value, str) and not kind.bounds:
+            # The parser has checked all there is, and every `dpip run` would wait for msgspec.
+            return parsed
+        return _validated(parsed, value_type, kind.bounds)
     except UsageError as error:
         raise UsageError(f"setting {name}: {error.message}", hint=error.hint) from None
-    except (ValueError, OverflowError, msgspec.ValidationError):
+    except (ValueError, OverflowError):
         shown = "the value" if name in SECRETS else repr(value)
         raise UsageError(f"setting {name}: {shown} is not {kind.description}") from None
+
+
+def _validated(value: object, value_type: Any, bounds: dict[str, Any]) -> Any:
+    """Return a value as its type. Raises ValueError if it is of another, or out of bounds."""
+    import msgspec  # noqa: PLC0415 - rarely needed
+
+    try:
+        converted = msgspec.convert(value, value_type)
+        if converted is not None:
+            msgspec.convert(converted, Annotated[type(converted), msgspec.Meta(**bounds)])
+    except msgspec.ValidationError as error:
+        raise ValueError(str(error)) from None
+    return converted
