@@ -12,6 +12,7 @@ from dpip.client.processes import package_tool
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import (
     ToolSettings,
+    fewer_downloads,
     has_own_certificates,
     own_proxy,
     tool_settings,
@@ -159,3 +160,14 @@ def test_each_kind_of_difference_has_one_printable_line() -> None:
         "hidden from the resolver: 1, 2, 3, 4, 5 and 2 more; see `dpip rules explain NAME`",
     ]
     assert report.lines("1 is blocked")[1:] == ["1 is blocked"]
+
+
+def test_uv_sync_gets_fewer_connections_unless_the_user_has_chosen(tmp_path: Path) -> None:
+    sync, environ = ("uv", "sync"), {"UV_CONFIG_FILE": str(tmp_path / "uv.toml")}
+    assert not fewer_downloads(sync, tmp_path, environ), "without a lock, uv resolves"
+    (tmp_path / "uv.lock").touch()
+    assert fewer_downloads(sync, tmp_path, environ) == {"UV_CONCURRENT_DOWNLOADS": "12"}
+    assert not fewer_downloads(("uv", "run", "sync"), tmp_path, environ)
+    assert not fewer_downloads(sync, tmp_path, environ | {"UV_CONCURRENT_DOWNLOADS": "1"})
+    (tmp_path / "uv.toml").write_text("concurrent-downloads = 1\n")
+    assert not fewer_downloads(sync, tmp_path, environ)

@@ -33,6 +33,9 @@ _TIMEOUTS = (
     *("POETRY_REQUESTS_TIMEOUT", "PDM_REQUEST_TIMEOUT"),
 )
 _PROXY_VARIABLE = re.compile(r"(?im)^\s*(?:export\s+)?(?:https?|no|pip)_proxy\s*=")
+UV_SYNC_DOWNLOADS = 12
+"""Files that `uv sync` downloads at a time through the proxy."""
+_UV_DOWNLOADS = "UV_CONCURRENT_DOWNLOADS"
 _LOOPBACK = "localhost,127.0.0.1,::1"
 
 
@@ -118,6 +121,24 @@ def own_proxy(
             metadata = script_metadata(ProjectFiles().text(path), path.name)
             documents[path] = table(metadata.data, "tool", "uv")
     return next((("uv", path) for path, each in documents.items() if names_proxy(each)), None)
+
+
+def fewer_downloads(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the variable that limits the downloads of `uv sync`, unless the user has a limit.
+
+    uv reaches an index over one connection, with HTTP/2. Through the proxy it would open fifty, and
+    the node as many to the index. Their handshakes take longer than the files of most projects.
+    """
+    own = _words_of_uv(command)
+    # To resolve, uv needs many small pages, and those do gain from more connections.
+    if "sync" not in own or not (project_folder(command, folder) / "uv.lock").exists():
+        return {}
+    documents = _settings_of_uv(own, folder, environ).values()
+    if _UV_DOWNLOADS in environ or any("concurrent-downloads" in each for each in documents):
+        return {}
+    return {_UV_DOWNLOADS: str(UV_SYNC_DOWNLOADS)}
 
 
 def names_proxy(document: Mapping[str, object]) -> bool:

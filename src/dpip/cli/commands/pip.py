@@ -263,7 +263,7 @@ def environment_through_node(
     from dpip.client.named_files import named_files
     from dpip.client.processes import package_tool
     from dpip.client.project_indexes import extra_indexes, find_links
-    from dpip.client.tool_settings import has_own_certificates, tool_settings
+    from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
 
     loaded = settings.load()
     own = as_activated(command[0], {**os.environ, **(variables or {})})
@@ -320,6 +320,7 @@ def environment_through_node(
         # Variables that are set already, by the user or for the proxy, take precedence.
         for name, value in _variables_for_locks(command, url, upstream, own).items():
             environ.setdefault(name, value)
+        environ |= fewer_downloads(command, Path.cwd(), own)
         if Path(command[0]).stem == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
             del environ["REQUESTS_CA_BUNDLE"]
