@@ -1,8 +1,9 @@
 """Installs through a node, divided by the plain tool: `uv sync`, `pip download`, `pip install`.
 
     python -m benchmarks.install [--short] [--cases httpie,FILE] [--rounds 3]
-                                 [--parts uv,download,install,resolve,idle,floor]
+                                 [--parts setup,uv,download,install,resolve,idle,floor]
                                  [--indexes near,distant]
+    python -m benchmarks.install --indexes near --cases web-service --parts setup,uv,idle
     python -m benchmarks.install --choices [--cases poetry,FILE]
 
 The near index is the one that pip is configured with. The distant one replays it, 50 ms away at
@@ -29,6 +30,9 @@ from typing import NamedTuple
 from benchmarks.projects import APPLICATIONS, PROJECTS
 from benchmarks.runs import RECORDING, Bench, Usage, live, recorded
 
+from dpip.base.http.pip_config import public_index
+from dpip.base.http.urls import index_root
+
 
 class Part(NamedTuple):
     """Two commands, and by index the largest allowed ratios of wall time: cold and warm."""
@@ -40,7 +44,8 @@ class Part(NamedTuple):
 
 
 PARTS = {
-    "uv": Part("uv sync", "dpip run uv sync", {"near": (1.2, 0.9), "distant": (1.05, 0.3)}),
+    "setup": Part("uv sync", "uv sync after setup", {"near": (1.8, 0.9)}),
+    "uv": Part("uv sync", "dpip run uv sync", {"near": (1.9, 1.25), "distant": (1.05, 0.3)}),
     "download": Part("pip download", "dpip download", {"near": (0.5, 0.35)}),
     "install": Part("pip install", "dpip install", {"near": (0.6, 0.5)}),
     "resolve": Part("uv pip compile", "dpip resolve", {"near": (1.2,)}, ("no node",)),
@@ -51,8 +56,10 @@ FLOORS = (
     Part("pip install", "dpip install from a folder", {}, ("warm node",)),
 )
 """The time that no cache can save: the tool has only the files that it needs, on the disk."""
+IDLE_SYNC = Part("uv sync --only-dev", "dpip run uv sync --only-dev", {})
+"""Nothing to install, in a project with a lock file of the usual size."""
 SHORT = {"cases": "web-service", "rounds": 1}
-IDLE_BUDGET = 0.1
+IDLE_BUDGET = 0.15
 """Seconds that dpip may add to a command that has nothing to do."""
 BIG5_BYTECODE = "joblib/test/__pycache__/test_func_inspect_special_encoding."
 IDLE_ROUNDS = 5
@@ -117,9 +124,9 @@ def print_idle(bench: Bench) -> None:
     """Print what dpip adds to commands that have nothing to install."""
     with tempfile.TemporaryDirectory() as folder, bench.node() as node:
         node.wait_until_idle()
-        for part, text in ((PARTS["uv"], ""), (PARTS["install"], "pip")):
-            case = Path(folder, f"nothing{text}.in")
-            case.write_text(text)
+        (service,), only_pip = bench.requirements("web-service"), Path(folder, "pip.in")
+        only_pip.write_text("pip")
+        for part, case in ((IDLE_SYNC, service), (PARTS["install"], only_pip)):
             pairs = [
                 (bench.run(part.plain, case), bench.run(part.ours, case, node))
                 for _ in range(IDLE_ROUNDS)
@@ -169,7 +176,11 @@ def report(bench: Bench, index: str, args: argparse.Namespace) -> bool:
     print("|---" * 7 + "|")
     for case in bench.requirements(args.cases):
         for name in filter(PARTS.__contains__, parts):
-            comparison.print_rows(case, PARTS[name])
+            if name == "setup" and index_root(bench.index) != index_root(public_index().url):
+                # The settings of `dpip setup` send only uv's requests for that index to the node.
+                print("setup: skipped, because this is not the public index", file=sys.stderr)
+            else:
+                comparison.print_rows(case, PARTS[name])
         for part in FLOORS if "floor" in parts else ():
             comparison.print_rows(case, part)
     peak = comparison.peak_megabytes

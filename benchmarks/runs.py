@@ -22,6 +22,7 @@ from benchmarks.solver import PEERS
 
 from dpip.base.http.pip_config import pip_indexes
 from dpip.client.certificates import certificate_for, trusted
+from dpip.client.setup import uv_values
 from dpip.settings import load
 
 if TYPE_CHECKING:
@@ -118,6 +119,10 @@ class Bench:
             if "uv sync" in tool:
                 environ["UV_PROJECT_ENVIRONMENT"] = environ["VIRTUAL_ENV"]
                 shutil.copytree(self._locked(requirements), empty, dirs_exist_ok=True)
+            if tool == "uv sync after setup" and node:
+                settings = uv_values(node.url, "project").items()
+                Path(empty, "uv.toml").write_text("".join(f"{k} = {v}\n" for k, v in settings))
+                environ["UV_CONFIG_FILE"] = str(Path(empty, "uv.toml"))
             before, started = node.processor() if node else 0, time.perf_counter()
             with Path(empty, "log").open("wb") as log:
                 process = subprocess.Popen(words, stdout=log, stderr=log, env=environ, cwd=empty)
@@ -158,6 +163,10 @@ class Bench:
             "dpip resolve": (DPIP, "resolve", *python, *source, "-o", "pins", "-r", file),
             "uv pip compile": (UV, "pip", "compile", *python, *uv, "-o", "pins", file),
             "uv sync": sync,
+            "uv sync after setup": sync,
+            # The lock file is read, but has no package in that group.
+            "uv sync --only-dev": (*sync, "--only-dev"),
+            "dpip run uv sync --only-dev": (DPIP, "run", "--", *sync, "--only-dev"),
             "dpip run uv sync": (DPIP, "run", "--", *sync),
             "pip download": ("venv/bin/python", "-m", "pip", "download", "-d", "to", "-r", file),
             "dpip download": (DPIP, "download", "-d", "to", "-r", file),
