@@ -59,6 +59,7 @@ class NodeApplication:
             core.pages,
             extensions.rules,
             core.defaults,
+            digest_urls=self._packages.digest_urls(),
             files=core.files,
             own=self._packages.host_paths(self._serve_file, policy.readers),
             is_owner=policy.is_owner,

@@ -1,4 +1,4 @@
-"""Download archives: one transfer per file for all clients, verified by SHA-256.
+"""Download archives: one transfer per file for all clients, verified by a hash.
 
 The bytes come from an ordered list of sources (`sources.py`, `file_transfer.py`). A file with a
 wrong hash is deleted, and never stored. If no client has received a byte of it, it is downloaded
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.base.timeouts import Timeouts
+    from dpip.cache.files.file_transfer import Transferred
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.protocols import FileFetcher
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
@@ -242,14 +243,14 @@ class Downloader:
     ) -> StoredArchive:
         """Store a file; start again if it is wrong, as long as no client would notice."""
         download.resumed = self._part(record).exists()
-        if record.sha256 is None and download.resumed:
+        if not record.is_verifiable and download.resumed:
             # Without a hash, nothing proves that the old part belongs to the same file.
             await self._drop_part(record, download)
         for attempt in range(1, MAX_ATTEMPTS + 1):
             try:
                 found = await transfer.run()
                 if not isinstance(found, StoredCopy):
-                    return await self._store(record, found.sha256, found.cid, transfer)
+                    return await self._store(record, found, transfer)
                 # Another home has put the file into the shared bucket, so nothing was transferred.
                 await self._record(record, found.archive, found.cid, transfer)
             except UpstreamInvalid as error:
@@ -308,10 +309,17 @@ class Downloader:
         )
 
     async def _store(
-        self, record: FileRecord, sha256: str, cid: str, transfer: FileTransfer
+        self, record: FileRecord, found: Transferred, transfer: FileTransfer
     ) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
-        part = self._part(record)
+        part, sha256 = self._part(record), found.sha256
+        if record.is_known_by_digest and not record.matches(sha256, found.blake2b):
+            raise UpstreamInvalid(
+                f"{record.filename}: hash mismatch: its BLAKE2b differs from the one in its URL;"
+                " the file was not stored",
+                retry_after=0,
+                fault="wrong-hash",
+            )
         if record.sha256 is not None and sha256 != record.sha256:
             raise UpstreamInvalid(
                 f"{record.filename}: hash mismatch: expected SHA-256 {record.sha256}, got"
@@ -321,7 +329,7 @@ class Downloader:
             )
         # Without a hash, the first download decides what everybody gets from now on. So at least
         # the archive's own checksums must hold.
-        if record.sha256 is None and not await asyncio.to_thread(is_sound, part):
+        if not record.is_verifiable and not await asyncio.to_thread(is_sound, part):
             raise UpstreamInvalid(
                 f"{record.filename} is damaged, and the index gives no hash; it was not stored",
                 retry_after=0,
@@ -335,12 +343,15 @@ class Downloader:
                 fault="wrong-hash",
             )
         self._invalid.pop(_download_id(record), None)
+        if (path := record.digest_path) is not None and path.blake2b == found.blake2b:
+            # Rules about a SHA-256 need this before a client gets the last byte.
+            await asyncio.wrap_future(self._catalog.set_mark(path.key, sha256))
         # Before the file is in the store, where anybody could request it by its hash.
         if self._audience is not None:
             await self._audience.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(record, sha256)
-        await self._record(record, whole, cid, transfer)
+        await self._record(record, whole, found.cid, transfer)
         return whole
 
     async def _put(self, record: FileRecord, sha256: str) -> StoredArchive:
@@ -365,6 +376,9 @@ class Downloader:
         # A page says which file a URL has. Without one, only a lock file does, which any repository
         # may bring along. So that counts for later requests only if the URL has sent every byte.
         is_from_url = record.index_url not in BY_URL or {origin, *+transfer.sizes} == {ORIGIN}
+        if record.is_known_by_digest:
+            # From now on it is like a file whose SHA-256 was known beforehand.
+            record = record._replace(key=file.sha256)
         await asyncio.wrap_future(
             self._catalog.put_archive(stored, record, is_from_url=is_from_url)
         )

@@ -69,6 +69,8 @@ class Transferred(NamedTuple):
 
     sha256: str
     cid: str
+    blake2b: str
+    """Empty unless the URL of the file has such a digest."""
 
 
 class FileTransfer:
@@ -125,13 +127,13 @@ class FileTransfer:
 
         Raises the error of the last source that failed, DiskFull and HomeNotWritable.
         """
-        self._writer = PartWriter(self._request.path, self._download.advance)
+        self._writer = self._new_writer()
         self.sizes.clear()
         try:
             await self._resume()
             if (copy := await self._complete()) is not None:
                 return copy
-            found = Transferred(*await self._writer.finish())
+            found = Transferred(*await self._writer.finish(), self._writer.blake2b)
         finally:
             self._stop_preview()
             await self._writer.close()
@@ -141,6 +143,10 @@ class FileTransfer:
             message = f"{self._record.filename}: a range from the index differs from the file"
             raise UpstreamInvalid(message, retry_after=0)
         return found
+
+    def _new_writer(self) -> PartWriter:
+        has_digest = self._record.digest_path is not None
+        return PartWriter(self._request.path, self._download.advance, with_blake2b=has_digest)
 
     async def _resume(self) -> None:
         """Take over what an earlier download has left, and decide how soon clients may read."""
@@ -172,7 +178,7 @@ class FileTransfer:
                 if self._reader.is_trusted and not self._writer.has_untrusted:
                     # No peer can be to blame. `Downloader` checks the hash.
                     return None
-                if await self._writer.sha256() == self._record.sha256:
+                if self._record.matches(await self._writer.sha256(), self._writer.blake2b):
                     return None
             except UpstreamInvalid:
                 # Untrusted bytes may have led beyond the end of the file.
@@ -321,7 +327,7 @@ class FileTransfer:
             self._is_discarding = True
             # Closing cuts them off. A hash cannot be rewound, so a new writer hashes the rest.
             await self._writer.close()
-            self._writer = PartWriter(self._request.path, self._download.advance)
+            self._writer = self._new_writer()
             await self._writer.resume()
             self._is_discarding = False
             self.sizes.clear()

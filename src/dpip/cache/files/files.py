@@ -1,7 +1,8 @@
 """Archives and their metadata files for the server, downloaded if missing.
 
-A file is named by a key: its SHA-256, or `url-…` if its index gives none. `Files.open` takes an
-archive from the first of these places:
+A file is named by a key: its SHA-256, `url-…` if its index gives none, or `blake2b-…` if only its
+URL is known (`store/catalog/digest_paths.py`). `Files.open` takes an archive from the first of
+these places:
 
 1. The store, if the copy there has the right size.
 2. Its recipe and chunks, if maintenance has deleted the whole file.
@@ -340,6 +341,9 @@ class Files:
         return True
 
     async def _stream_unstored(self, record: FileRecord, reason: str) -> ArrivingFile:
+        if record.is_known_by_digest:
+            # Rules about its SHA-256 could not be applied. The caller gets that from the page.
+            raise FileNotFound(f"{record.filename} cannot be stored: {reason}")
         log.warning("%s is forwarded without storing it: %s", record.filename, reason)
         return await stream_unstored(
             fetcher_for(self._upstream, record), record, self._downloader.editions

@@ -33,6 +33,7 @@ from dpip.home import disk_errors
 from dpip.ipfs.archive import StoredArchive
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.repository import FileUnreadable
+from dpip.store.catalog.digest_paths import new_blake2b
 
 if TYPE_CHECKING:
     import sqlite3
@@ -253,6 +254,8 @@ class Editions:
 MAX_BUFFERED = 2**19
 """Bytes of a download that wait for the disk. A tool may start fifty downloads at once."""
 READ_SIZE = 2**20
+HASHED_AT_ONCE = 2**18
+"""Bytes of a file whose CID takes less time than passing it to a thread, as with most wheels."""
 _SUM = struct.Struct("<II")
 """The length and the CRC-32 of one batch."""
 
@@ -269,11 +272,14 @@ class PartState(enum.Enum):
 class PartWriter:
     """Appends to a partial file and hashes it. `advanced` gets the size of its trusted part."""
 
-    def __init__(self, part: Path, advanced: Callable[[int], None]) -> None:
+    def __init__(
+        self, part: Path, advanced: Callable[[int], None], *, with_blake2b: bool = False
+    ) -> None:
         self._path = part
         self._file = _open_part(part)
         self._checksums = _open_part(_sums_of(part))
         self._sha256 = hashlib.sha256()
+        self._blake2b = new_blake2b() if with_blake2b else None
         self._content = FileHasher()
         self._advanced = advanced
         self._waiting: list[bytes] = []
@@ -356,10 +362,18 @@ class PartWriter:
             await asyncio.shield(self._flush)
         return self._sha256.hexdigest()
 
+    @property
+    def blake2b(self) -> str:
+        """The BLAKE2b-256 of what `sha256` has covered, in hexadecimal; "" unless it is wanted."""
+        return self._blake2b.hexdigest() if self._blake2b else ""
+
     async def finish(self) -> tuple[str, str]:
         """Complete the file; return the SHA-256 in hexadecimal, and the CID."""
         sha256 = await self.sha256()
-        content = await asyncio.to_thread(self._content.finish)
+        if self._written <= HASHED_AT_ONCE:
+            content = self._content.finish()
+        else:
+            content = await asyncio.to_thread(self._content.finish)
         self._file.close()
         self._checksums.close()
         _sums_of(self._path).unlink(missing_ok=True)
@@ -410,6 +424,8 @@ class PartWriter:
         # Leaves are hashed in threads of their own: start them first.
         self._content.update(data)
         self._sha256.update(data)
+        if self._blake2b is not None:
+            self._blake2b.update(data)
 
     def _append(self, data: bytes) -> None:
         view = memoryview(data)

@@ -225,7 +225,7 @@ class _OriginReader(BlobReader):
                     record.url, offset=before, known=known
                 ) as stream:
                     self._source.transfers += 1
-                    if before and record.sha256 is None and not _is_same(known, stream):
+                    if before and not record.is_verifiable and not _is_same(known, stream):
                         raise UpstreamInvalid(
                             f"{record.filename} may have changed during the download, and the"
                             " index gives no hash",

@@ -22,8 +22,9 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Hashable, Iterator
 
 log = logging.getLogger(__name__)
-PAUSE = 0.2
-"""Seconds without a request after which postponed pages are stored."""
+PAUSE = 0.5
+"""Seconds without a request after which postponed pages are fetched and stored. A tool still needs
+the processors for a while after its last download."""
 MAX_DELAY = 10.0
 """Seconds after which they are stored in any case."""
 SMALL = 2**14

@@ -37,6 +37,7 @@ from dpip.features.guard.rules import (
 from dpip.features.guard.store import RulingLog, team_rules, team_serial
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.news.trust import key_hash
+from dpip.simple.codecs import DIGEST_KEY
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.catalog.tombstones import QUARANTINED, Reason, has_vanished
@@ -278,14 +279,15 @@ class Guard:
         return notice
 
     def depends_on_download(self, key: str) -> bool:
-        """Return whether a file may turn out to be blocked, because its index gives no SHA-256."""
-        return bool(self.policy.by_hash) and key.startswith("url-")
+        """Return whether a file may turn out to be blocked, because its SHA-256 is unknown."""
+        return bool(self.policy.by_hash) and key.startswith(("url-", DIGEST_KEY))
 
     def about_file(self, key: str, filename: str) -> Notice | None:
         """Return why a file is blocked, or that it has vanished; under all names that it has."""
         names: dict[tuple[str, str], tuple[str | None, str]] = {}
         sha256 = key
         with contextlib.suppress(DpipError):
+            sha256 = key = self.catalog.sha256_of(key) or key
             for file in self.catalog.files_with_hash(key):
                 names[file.project, file.filename] = self.catalog.tombstone(file)
                 sha256 = file.sha256 or sha256

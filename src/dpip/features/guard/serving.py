@@ -34,6 +34,7 @@ from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.gateway import requested_path
 from dpip.ipfs.unixfs import children, get
+from dpip.simple.codecs import DIGEST_KEY
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -78,7 +79,9 @@ class GuardedFiles:
         # Resolvers read the metadata of releases that they never install, so that does not count
         # for `dpip rules who-has`. Neither does HEAD.
         if response.status_code in {200, 206} and not file.is_metadata:
-            if request.method == "GET":
+            if request.method == "GET" and key.startswith(DIGEST_KEY):
+                self._record_at_end(response, client_address(request), key, warning)
+            elif request.method == "GET":
                 self._record(client_address(request), key, warning)
             if warning is not None:
                 text = warning.message.encode("ascii", "replace").decode()
@@ -103,6 +106,18 @@ class GuardedFiles:
             # There is no stream to hold back, as for HEAD or a metadata file.
             await check()
         return response
+
+    def _record_at_end(
+        self, response: Response, client: str, key: str, warning: Notice | None
+    ) -> None:
+        """Record a file that is known by the digest in its URL, once it has a SHA-256."""
+
+        async def record() -> None:
+            self._record(client, self._guard.catalog.sha256_of(key) or key, warning)
+
+        # Any other response is a small range, which is how tools read metadata.
+        if isinstance(response, StreamingResponse):
+            response.body_iterator = holding_back_last(response.body_iterator, record)
 
     def _record(self, client: str, key: str, warning: Notice | None) -> None:
         guard = self._guard

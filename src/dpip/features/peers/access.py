@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import read_wheel_metadata
 from dpip.ipfs.errors import IpfsError
+from dpip.simple.codecs import DIGEST_KEY
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.content_store import rebuild_archive
 
@@ -57,7 +58,8 @@ class PeerAccess:
     async def shares(self, record: FileRecord) -> bool:
         """Return whether a peer may have the file of a record, which may be arriving."""
         try:
-            if record.key != record.sha256 or not self.is_public(record):
+            has_hash = record.key == record.sha256 or record.is_known_by_digest
+            if not has_hash or not self.is_public(record):
                 return False
             if record.index_url == PUBLIC_URLS:
                 # The host may have been taken off the list since.
@@ -79,11 +81,15 @@ class PeerAccess:
         return names, await asyncio.to_thread(catalog.stored_keys, names)
 
     async def find(self, prefix: str, knows: KnowsKey) -> tuple[str, int] | None:
-        """Return hash and size of a shared archive."""
-        for archive in self._stored.catalog.archives_with_prefix(prefix):
-            key = archive.sha256
-            if knows(key) and await self.shares_file(key, archive.filename):
-                return key, archive.size
+        """Return SHA-256 and size of a shared archive, by that hash or by its `DigestPath`."""
+        catalog = self._stored.catalog
+        hashes = [one.sha256 for one in catalog.archives_with_prefix(prefix) if knows(one.sha256)]
+        for key, sha256 in catalog.digest_paths_with_prefix(prefix).items():
+            if knows(key.removeprefix(DIGEST_KEY)):
+                hashes.append(sha256)
+        for archive in filter(None, map(catalog.archive, hashes)):
+            if await self.shares_file(archive.sha256, archive.filename):
+                return archive.sha256, archive.size
         return None
 
     async def metadata(self, prefix: str, knows: KnowsKey) -> bytes | None:

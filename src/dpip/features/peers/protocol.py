@@ -18,7 +18,11 @@ PREFIX_LENGTH = 16
 
 
 class ContentKind(enum.StrEnum):
-    """What a request asks for. All but pages have the SHA-256 of a file as their key."""
+    """What a request asks for. All but pages have the SHA-256 of a file as their key.
+
+    A node that knows only the URL of a file on the public index asks for the FILE, and its BLOCKS,
+    by the hash of its `DigestPath`.
+    """
 
     FILE = "file"
     METADATA = "metadata"

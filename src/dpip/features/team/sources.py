@@ -14,6 +14,7 @@ from urllib.parse import quote
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.http.urls import location_of
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.files.sources import BlobReader, OriginSource
 from dpip.features.team.protocol import AskPage, PageAnswer
@@ -101,11 +102,14 @@ class TeamSource:
     def open(self, request: FileRequest) -> BlobReader | None:
         """Return a reader for a public file whose hash is known, if the node is connected."""
         record, client = request.record, self._index.client
-        if not (request.shareable and record.sha256 and client.is_connected):
+        if not (request.shareable and record.is_verifiable and client.is_connected):
             return None
         if self._is_private(record.project):
             return None
         url = f"{client.invitation.url}/files/{record.sha256}/{quote(record.filename)}"
+        if record.is_known_by_digest:
+            # Where plain uv would ask the team's node for it.
+            url = f"{client.invitation.url}/upstream/{location_of(record.url)}"
         there = replace(request, record=record._replace(url=url), origin=None, origin_error=None)
         return _TeamReader(OriginSource(self._index).open(there))
 

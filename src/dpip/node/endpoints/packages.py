@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from dpip.cache.files.hits import counting_hits
 from dpip.node.access.sessions import has_token
 from dpip.node.endpoints.stored_files import StoredFiles
+from dpip.node.relay.files_by_hash import DigestUrls, PublicIndexFiles
 from dpip.node.relay.host_paths import HostPaths
 from dpip.simple.server import FileServer, PageResponses, ProvenanceResponses
 
@@ -55,7 +56,20 @@ class PackageHandlers:
             _RulesOfView(core, self.rules, view),
             rendered=core.pages.rendered,
             serve_file=serve_file,
+            public_files=PublicIndexFiles(
+                self.digest_urls(),
+                core.index,
+                core.pages,
+                self.rules,
+                files=core.files,
+                traffic=core.traffic,
+            ),
         )
+
+    def digest_urls(self) -> DigestUrls:
+        """Build what finds the files of the public index without their pages."""
+        core = self.core
+        return DigestUrls(core.index, core.defaults, core.stored, self.rules)
 
     def attestations(self) -> ProvenanceResponses:
         """Build what answers for the provenance of downloaded files."""

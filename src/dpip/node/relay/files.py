@@ -1,11 +1,12 @@
 """The files that tools request from their hosts.
 
 A file is its hash. Once that is known, the file comes from the store; else, if it is public, from
-peers or the team's node; else from its host. The hash is known in one of two ways:
+peers or the team's node; else from its host. The hash is known in one of three ways:
 
 1. The command gives it, in a lock file or in the fragment of a URL. Then no page is needed, and the
    file is found even if its host has deleted it. The page is fetched afterwards.
 2. A stored page lists the file at the requested URL. `file_claims.py` decides whether that counts.
+3. The URL is on the public index, and so has a digest in it. As in 1, no page is needed.
 
 Any other file is left to its host. So is one that the host refuses, so that the tool sees the real
 response. A tool's login never fetches a file that others can read. HEAD and small ranges start no
@@ -26,7 +27,7 @@ from dpip.cache.files.hits import counting_hits
 from dpip.ipfs.archive import is_sha256
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages
 from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
-from dpip.node.relay.files_by_hash import FilesByHash
+from dpip.node.relay.files_by_hash import FilesByHash, join_with_page
 from dpip.node.relay.pages import PageAddress
 from dpip.simple.repository import (
     AccessDenied,
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.files_by_hash import DigestUrls
     from dpip.node.relay.pages import RelayedPages
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.node.rules import ReleaseRules
@@ -76,6 +78,7 @@ class RelayedFiles:
         *,
         connections: ToolConnections,
         relayed_pages: RelayedPages,
+        digest_urls: DigestUrls,
         files: Files,
         traffic: Traffic,
     ) -> None:
@@ -87,6 +90,7 @@ class RelayedFiles:
         self._connections = connections
         self._relayed_pages = relayed_pages
         self._by_hash = FilesByHash(defaults, connections)
+        self._digest_urls = digest_urls
         self._files = {OWN_INDEX: files}
         self._traffic = traffic
         self._offline = index.upstream.is_offline
@@ -97,6 +101,11 @@ class RelayedFiles:
         if sha256 and not self._needs_page(request, name, sha256):
             self._look_up_later(request, name)
             return await self._serve_by_hash(request, name, sha256)
+        if not sha256 and (key := await self._key_in_url(request, name)):
+            self._look_up_later(request, name)
+            # Before the file is left to its host, its page must show that its SHA-256 is allowed.
+            with contextlib.suppress(NotForPackages):
+                return await self._serve_by_hash(request, name, key)
         listed = await self._find(request, name)
         if sha256 and not self._is_same_file(request, listed, sha256):
             return await self._serve_by_hash(request, name, sha256)
@@ -140,6 +149,16 @@ class RelayedFiles:
             return ""
         return sha256
 
+    async def _key_in_url(self, request: ToolRequest, name: str) -> str | None:
+        """Return the key that the digest in a request's URL gives, unless a page is to be used."""
+        if request.context.read_from or not self._by_hash.is_public(request):
+            return None
+        key = self._digest_urls.key_of(request.url, name)
+        if key is None or is_sha256(key):
+            return key
+        # A stored page gives the SHA-256, by which more sources know the file.
+        return None if request.wants_stored or await self._listed(request, name) else key
+
     def _needs_page(self, request: ToolRequest, name: str, sha256: str) -> bool:
         """Return whether the page of a file has to be read although its hash is known."""
         if request.context.read_from:
@@ -167,10 +186,10 @@ class RelayedFiles:
         """Have the page of a file fetched after the install, unless a stored one lists it."""
 
         async def look_up() -> None:
-            if await self._listed(request, name) is not None:
-                return
-            for address in await self._pages_listing(request, name):
-                await self._relayed_pages.look_up(request, address)
+            if await self._listed(request, name) is None:
+                for address in await self._pages_listing(request, name):
+                    await self._relayed_pages.look_up(request, address)
+            await join_with_page(self._pages, name)
 
         if not self._connections.is_down(request):
             self._pages.writes.fetch_later((origin(request.url), name), look_up)

@@ -1,20 +1,51 @@
-"""The records of files that are found by their hash and their URL, and not on a page.
+"""Files that are found by their hash and their URL, and not on a page.
 
 The catalog keeps them under two indexes that have no pages. `PUBLIC_URLS` has the files that
 anybody could have downloaded: they come from peers, and are offered to them. `OWNER_URLS` has all
 others, which are for the owner of the home alone.
+
+The hash is a SHA-256 that a command gives, or the digest in a URL of the public index. `DigestUrls`
+decides when that digest is enough, both for the relay (`files.py`) and for tools that ask the node
+without a proxy (`PublicIndexFiles`).
 """
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
-from dpip.store.catalog.file_records import OWNER_URLS, PUBLIC_URLS, UNVERIFIED, FileRecord
+from dpip.base.handlers.requests import resources
+from dpip.base.http.urls import origin
+from dpip.cache.files.hits import counting_hits
+from dpip.ipfs.archive import SharedArchiveStore, is_sha256
+from dpip.simple.names import project_from_filename
+from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.repository import FileNotFound, UpstreamUnavailable
+from dpip.simple.server import FileServer, RequestedFile
+from dpip.store.catalog.digest_paths import DigestPath
+from dpip.store.catalog.file_records import (
+    OWN_INDEX,
+    OWNER_URLS,
+    PUBLIC_URLS,
+    UNVERIFIED,
+    FileRecord,
+)
 
 if TYPE_CHECKING:
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.cache.files.files import Files
+    from dpip.cache.files.traffic import Traffic
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.tool_request import ToolRequest
+    from dpip.node.rules import ReleaseRules
+    from dpip.store.stores import Stores
 
 
 class FilesByHash:
@@ -34,12 +65,122 @@ class FilesByHash:
             return False
         return self._defaults.is_public_url(request.url)
 
-    def record(self, request: ToolRequest, name: str, sha256: str) -> FileRecord:
-        """Return the record of the file with a hash, at the URL of a request."""
+    def record(self, request: ToolRequest, name: str, key: str) -> FileRecord:
+        """Return the record of the file with a SHA-256 or another key, at the URL of a request."""
         # The query may be a token, so it is never stored. The download uses the tool's own URL.
         url = request.url.partition("?")[0]
         if self.is_public(request):
             index_url = PUBLIC_URLS
         else:
             index_url = OWNER_URLS if request.is_verified else OWNER_URLS + UNVERIFIED
-        return FileRecord(sha256, request.archive_name, name, url, sha256, index_url=index_url)
+        return _record(key, request.archive_name, name, url, index_url)
+
+
+class DigestUrls:
+    """Finds the files of the public index by the digest in their URL."""
+
+    def __init__(
+        self, index: Index, defaults: DefaultIndexes, stored: Stores, rules: ReleaseRules
+    ) -> None:
+        self._index = index
+        self._defaults = defaults
+        self._catalog = stored.catalog
+        self._rules = rules
+        self._has_bucket = isinstance(stored.contents.files, SharedArchiveStore)
+
+    async def are_upstreams(self) -> bool:
+        """Return whether upstream is the public index itself, with nothing put in its place."""
+        defaults = self._defaults
+        await defaults.load()
+        return defaults.is_public_index(defaults.roots[0]) and not self._index.is_composed
+
+    def key_of(self, url: str, name: str) -> str | None:
+        """Return the key of a project's file at a URL; None if only its page can say.
+
+        It is the SHA-256 if the file is stored. Call `DefaultIndexes.load` before.
+        """
+        path, public = DigestPath.of(url), self._defaults.public
+        if path is None or public is None or origin(url) != origin(f"https://{public.files}"):
+            return None
+        if project_from_filename(path.filename) != name:
+            # It is a metadata file, which has the digest of its wheel in its URL.
+            return None
+        if not self._defaults.is_public_url(url):
+            # The user does not want these files shared, as those without a page would be.
+            return None
+        if self._index.is_private(name) or self._rules.need_page(name):
+            return None
+        if (sha256 := self._catalog.sha256_of(path.key)) and self._catalog.is_stored(sha256):
+            # The same bytes may have been uploaded since, and a hash is no permission.
+            return None if self._index.private_files.is_private(sha256) else sha256
+        # Other homes may have put the file into the bucket, where only its SHA-256 finds it.
+        return None if self._has_bucket else path.key
+
+
+class PublicIndexFiles:
+    """Serves the files of the public index without their page, to plain uv and to other nodes.
+
+    It sends only what everybody may have, so all callers can share it.
+    """
+
+    def __init__(
+        self,
+        urls: DigestUrls,
+        index: Index,
+        pages: Pages,
+        rules: ReleaseRules,
+        *,
+        files: Files,
+        traffic: Traffic,
+    ) -> None:
+        self._urls = urls
+        self._index = index
+        self._pages = pages
+        self._rules = rules
+        self._catalog = pages.upstream.catalog
+        self._files = files.for_index(self._catalog.for_index(PUBLIC_URLS))
+        self._traffic = traffic
+
+    async def answer(self, http: Request, location: str) -> Response | None:
+        """Return the file at a location, such as "host/packages/…"; None to look for its page."""
+        url, filename = f"https://{quote(location)}", location.rpartition("/")[2]
+        name = project_from_filename(filename)
+        if name is None or DigestPath.of(url) is None or not await self._urls.are_upstreams():
+            return None
+        if (key := self._urls.key_of(url, name)) is None:
+            return None
+        file, is_stored = RequestedFile.of(http, key, filename), is_sha256(key)
+        if not is_stored and (file.only_stored or self._is_listed(name, filename)):
+            return None
+        resources(http).enter_context(self._pages.writes.answering())
+        self._pages.writes.fetch_later((OWN_INDEX, name), partial(self._look_up, name, filename))
+        files = self._files.for_file(_record(key, filename, name, url), self._index.files)
+        server = FileServer(pages=self._pages, files=files, renews_links=False)
+        serve = counting_hits(self._rules.guard_files(OWN_INDEX, server.answer), self._traffic)
+        try:
+            return await serve(http, file)
+        except (FileNotFound, UpstreamUnavailable):
+            # A page may lead to another copy. And if not, the error must be the one that a private
+            # name gets, or strangers could tell these from unknown names.
+            return None
+
+    async def _look_up(self, name: str, filename: str) -> None:
+        """Fetch the page of a file that has been served, unless a stored one lists it."""
+        if not await asyncio.to_thread(self._is_listed, name, filename):
+            await self._pages.get(PageRequest(name, Freshness.CONFIRMED))
+        await join_with_page(self._pages, name)
+
+    def _is_listed(self, name: str, filename: str) -> bool:
+        """Return whether a stored page gives the SHA-256, by which more sources know a file."""
+        return bool(self._catalog.files_named(name, filename, listed=False))
+
+
+async def join_with_page(pages: Pages, name: str) -> None:
+    """Let upstream's page of a project know the files that were found without it."""
+    await pages.writes.finish(name)
+    written = await asyncio.to_thread(pages.upstream.catalog.add_rows_for_stored, name)
+    await asyncio.wrap_future(written)
+
+
+def _record(key: str, filename: str, name: str, url: str, index: str = PUBLIC_URLS) -> FileRecord:
+    return FileRecord(key, filename, name, url, key if is_sha256(key) else None, index_url=index)

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
     from dpip.node.index import StandInFiles
     from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.files_by_hash import PublicIndexFiles
     from dpip.node.relay.host_links import Links
     from dpip.simple.model import Project
     from dpip.simple.page import Page, PageSource
@@ -85,7 +86,8 @@ class HostRules(Protocol):
 class HostPaths:
     """Answers for a host of upstream from the node's own index.
 
-    `pages` are those that the caller may see. Requests for files are handed to `serve_file`.
+    `pages` are those that the caller may see. Requests for files are handed to `serve_file`, unless
+    `public_files` finds them without a page.
 
     The methods take a `stand_in` if snapshots answer for the host: it then has only their files.
     """
@@ -99,12 +101,14 @@ class HostPaths:
         *,
         rendered: RenderedPages,
         serve_file: ServeFile,
+        public_files: PublicIndexFiles,
     ) -> None:
         self._defaults = defaults
         self._pages = pages
         self._catalog = catalog
         self._rules = rules
         self.serve_file = serve_file
+        self._public_files = public_files
         self._links = HostLinks(defaults, catalog)
         # A page in a tool's cache would list files that an offline node cannot serve.
         self._page_responses = PageResponses(pages, rendered, max_age=0)
@@ -132,6 +136,8 @@ class HostPaths:
             page = await self._json.read(http, found["name"], version)
             links = await self._links_of(self._request(http, ""), page, stand_in)
             return with_notes(await self._json.respond(http, page, links.urls, version), page)
+        if stand_in is None and (response := await self._public_files.answer(http, location)):
+            return response
         key = await self.key_of(http, location, stand_in)
         return await self.serve_file(http, key, location.rpartition("/")[2])
 

@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from dpip.node.index import Index, StandInFiles
     from dpip.node.pages import Pages
     from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.files_by_hash import DigestUrls
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.pages import PageAddress
     from dpip.node.rules import ReleaseRules
@@ -71,6 +72,7 @@ class Relay:
         rules: ReleaseRules,
         defaults: DefaultIndexes,
         *,
+        digest_urls: DigestUrls,
         files: Files,
         own: HostPaths,
         is_owner: Callable[[Request], bool],
@@ -91,6 +93,7 @@ class Relay:
             defaults,
             connections=connections,
             relayed_pages=self._pages,
+            digest_urls=digest_urls,
             files=files,
             traffic=traffic,
         )

@@ -26,7 +26,14 @@ if TYPE_CHECKING:
         encode_json_page,
     )
     from dpip.simple.codecs.project_list import HtmlListReader
-    from dpip.simple.codecs.rendering import RenderedPage, file_key, file_keys, render, served_urls
+    from dpip.simple.codecs.rendering import (
+        DIGEST_KEY,
+        RenderedPage,
+        file_key,
+        file_keys,
+        render,
+        served_urls,
+    )
     from dpip.simple.codecs.urls import join_url
 else:
 
@@ -36,6 +43,7 @@ else:
 
 
 __all__ = [
+    "DIGEST_KEY",
     "HtmlListReader",
     "HtmlPage",
     "RenderedPage",

@@ -28,7 +28,9 @@ GZIP_LEVEL = 3
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 _HEX = b"0123456789abcdef"
 _UNRESERVED = f"{ascii_letters}{digits}._~-".encode()
-_KEY = re.compile(r"(?:url-)?[0-9a-f]{64}")
+DIGEST_KEY = "blake2b-"
+"""The start of the key of a file that no page lists, but whose URL has its BLAKE2b digest."""
+_KEY = re.compile(rf"(?:url-|{DIGEST_KEY})?[0-9a-f]{{64}}")
 
 
 @dataclass(slots=True)

@@ -21,7 +21,7 @@ import sqlite3
 import zlib
 from typing import TYPE_CHECKING, Any
 
-from dpip.simple.codecs import render
+from dpip.simple.codecs import DIGEST_KEY, render
 from dpip.simple.model import Project
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog import page_rows, schema
@@ -385,6 +385,20 @@ class Catalog:
         keys = {file.key for file in found}
         return found if listed else found + [row for row in rows if row.key not in keys]
 
+    def add_rows_for_stored(self, project: str) -> Future[None]:
+        """Give rows to the files on a page that were downloaded without it. This may decode it.
+
+        Otherwise the page would be decoded for each request for such a file.
+        """
+        keys = f"SELECT key FROM files {OF_PROJECT}"
+        rows = self._all(f"{keys} EXCEPT {keys}", PUBLIC_URLS, project, self.index_url, project)
+        files = [file for (key,) in rows for file in self._listed(project, key)]
+
+        def write(connection: sqlite3.Connection) -> None:
+            connection.executemany(PUT_FILE, files)
+
+        return self._writer.submit(write)
+
     def was_downloaded(self, file: FileRecord) -> bool:
         """Return whether a file has been downloaded from the URL that it has on its page."""
         query = "SELECT 1 FROM files WHERE key=? AND downloaded_from=? AND index_url IN (?,?,?)"
@@ -477,6 +491,15 @@ class Catalog:
         """Return the stored archives whose SHA-256 starts with a long prefix."""
         query = f"SELECT {_ARCHIVE} FROM archives WHERE sha256 BETWEEN ? AND ? LIMIT 8"
         return [ArchiveRecord(*row) for row in self._all(query, prefix, prefix + "g")]
+
+    def sha256_of(self, key: str) -> str | None:
+        """Return the SHA-256 for the key of a `DigestPath`; None if unknown, and for other keys."""
+        return self.get_mark(key) if key.startswith(DIGEST_KEY) else None
+
+    def digest_paths_with_prefix(self, prefix: str) -> dict[str, str]:
+        """Return `sha256_of` the known keys that have a long prefix after `DIGEST_KEY`."""
+        query = "SELECT key, value FROM marks WHERE key BETWEEN ? AND ? LIMIT 8"
+        return dict(self._all(query, DIGEST_KEY + prefix, f"{DIGEST_KEY}{prefix}g"))
 
     def is_known(self, sha256: str) -> bool:
         """Return whether a page of any index lists or listed a file with this hash."""

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.simple.codecs import file_key
+from dpip.simple.codecs import DIGEST_KEY, file_key
 from dpip.simple.filenames import are_safe_filenames, is_safe_filename
+from dpip.store.catalog.digest_paths import DigestPath
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -62,6 +63,27 @@ class FileRecord(NamedTuple):
     def is_shareable(self) -> bool:
         """Whether other nodes may hear of it, unless its project is private."""
         return self.index_url in {OWN_INDEX, PUBLIC_URLS}
+
+    @property
+    def digest_path(self) -> DigestPath | None:
+        """What its URL says about a shareable file, if that has a BLAKE2b digest."""
+        return DigestPath.of(self.url) if self.is_shareable else None
+
+    @property
+    def is_known_by_digest(self) -> bool:
+        """Whether the digest in its URL stands in for its SHA-256."""
+        return self.key.startswith(DIGEST_KEY)
+
+    @property
+    def is_verifiable(self) -> bool:
+        """Whether a strong hash shows if bytes are this file, whoever has sent them."""
+        return self.sha256 is not None or self.is_known_by_digest
+
+    def matches(self, sha256: str, blake2b: str) -> bool:
+        """Return whether content with these hashes is proved to be this file."""
+        if self.is_known_by_digest:
+            return DigestPath(blake2b, self.filename).key == self.key
+        return sha256 == self.sha256
 
 
 def to_records(

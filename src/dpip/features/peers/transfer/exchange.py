@@ -36,6 +36,7 @@ from dpip.features.peers.transfer.verification import (
 )
 from dpip.home import disk_errors
 from dpip.ipfs.archive import is_sha256
+from dpip.simple.codecs import DIGEST_KEY
 from dpip.store.catalog.senders import cluster_sender
 
 if TYPE_CHECKING:
@@ -128,7 +129,7 @@ class PeerExchange:
 
     def _may_ask(self, record: FileRecord) -> bool:
         """Return whether a file is public and can be verified."""
-        if record.key != record.sha256:
+        if record.key != record.sha256 and not record.is_known_by_digest:
             # The index gives no SHA-256, so nothing would show that a peer has lied.
             return False
         # Not if its project is uploaded or routed, or the same bytes are known as a private file.
@@ -145,7 +146,7 @@ class PeerExchange:
         if not self._may_ask(record):
             return _NotShared()
         content = SharedContent(
-            ContentKey(ContentKind.FILE, record.key),
+            ContentKey(ContentKind.FILE, record.key.removeprefix(DIGEST_KEY)),
             request.path,
             partial(self._rules.shares, record),
         )
