@@ -14,6 +14,7 @@ from msgspec import structs
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
+from dpip.base.http.async_transport import AsyncPool
 from dpip.base.http.connection_settings import from_environment
 from dpip.simple.client.index_client import IndexClient, is_retryable, metadata_url
 from dpip.simple.page import Validators
@@ -320,6 +321,29 @@ def test_unchanged_page_is_recognized_without_validators(index: FixtureIndex) ->
     assert "if-none-match" not in index.requests[-1].headers
     index.add("demo", wheel("demo", "2.0"))
     assert ask(index, lambda upstream: upstream.fetch("demo", known)).project is not None
+
+
+@pytest.mark.parametrize(("delay", "is_held_up"), [(3600, True), (0, False)])
+def test_requests_for_files_take_turns_unless_the_host_is_slow(
+    delay: float, is_held_up: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.base.http.async_transport.FILE_STARTS", 1)
+    monkeypatch.setattr("dpip.base.http.async_transport.START_DELAY", delay)
+    pool, url = AsyncPool(), "https://files.example/demo.whl"
+
+    async def start() -> None:
+        async with pool.starting_file(url):
+            pass
+
+    async def two_requests() -> None:
+        async with pool.starting_file(url):
+            second = asyncio.create_task(start())
+            for _ in range(10):
+                await asyncio.sleep(0)
+            assert second.done() != is_held_up
+        await second
+
+    asyncio.run(two_requests())
 
 
 def test_pages_do_not_wait_for_downloads(

@@ -42,7 +42,7 @@ from dpip.base.http.urls import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import AsyncIterator, Mapping
 
     from aiohttp import AddrInfoType
 
@@ -52,6 +52,11 @@ CONNECTIONS = 64
 """Connections to one host."""
 FILE_REQUESTS = 50
 """Requests for files to one host. The other connections keep pages from waiting for downloads."""
+FILE_STARTS = 12
+"""Requests for files that wait for one host to respond. The next ones take over their connections:
+a handshake costs more processor time than a small wheel."""
+START_DELAY = 0.1
+"""Seconds after which such a request no longer holds up others, because the host is far or slow."""
 _WITH_IPV4 = (ipaddress.IPv6Network("::ffff:0:0/96"), ipaddress.IPv6Network("64:ff9b::/96"))
 """IPv6 networks whose last 32 bits are the IPv4 address of the real destination."""
 _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
@@ -74,10 +79,21 @@ class AsyncPool:
         self._is_closed = False
         # Weak, so that a host is forgotten when no request holds or awaits its semaphore.
         self._file_slots: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._file_starts: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     def file_slot(self, url: str) -> asyncio.Semaphore:
         """Return the semaphore to hold while a file is requested and read."""
         return self._file_slots.setdefault(urlsplit(url).netloc, asyncio.Semaphore(FILE_REQUESTS))
+
+    @contextlib.asynccontextmanager
+    async def starting_file(self, url: str) -> AsyncIterator[None]:
+        """Wait for a turn to request a file. Leave the block when the response begins."""
+        starts = self._file_starts.setdefault(urlsplit(url).netloc, asyncio.Semaphore(FILE_STARTS))
+        await starts.acquire()
+        with contextlib.ExitStack() as turn:
+            turn.callback(starts.release)
+            turn.callback(asyncio.get_running_loop().call_later(START_DELAY, turn.close).cancel)
+            yield
 
     @property
     def session(self) -> aiohttp.ClientSession:
