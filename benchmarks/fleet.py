@@ -3,9 +3,13 @@
     make bench-fleet
     python -m benchmarks.fleet --nodes 50 --modes faults
     python -m benchmarks.fleet --nodes 21 --modes lan
+    python -m benchmarks.fleet --nodes 12 --size 500000000 --second-index
 
 All nodes download the same wheels at once, over one line of 100 Mbit/s to the index. With "faults",
 a tenth of them is killed in the middle, one lies, and one sends 100 kB per second.
+
+With `--second-index`, real pip and uv ask another index than upstream for one wheel, in four ways.
+That takes up to three times its size on the disk for each node, which is freed after each way.
 """
 
 from __future__ import annotations
@@ -14,12 +18,16 @@ import argparse
 import os
 import re
 import statistics
+import subprocess
+import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.features.peers.transfer.lab import CLUSTER, Lab, Machine
-from tests.simple.fixture_index import wheel
+from tests import programs
+from tests.features.peers.transfer.lab import CLUSTER, SWITCH, CountingIndex, Lab, Machine
+from tests.simple.fixture_index import Archive, wheel
 
 MODES = {
     "alone": {},
@@ -41,6 +49,7 @@ COLUMNS = (
     "idle after downloads: each, MB",
     "load",
 )
+WAYS = ("--index-url", "--extra-index-url", "uv.lock", "#sha256=")
 SETTLE = 20.0
 """Seconds for the announcements of new nodes to end."""
 
@@ -102,6 +111,72 @@ def measure(count: int, mode: str, args: argparse.Namespace) -> list[str]:
         ]
 
 
+def peak_memory(machine: Machine) -> float:
+    """Return the most megabytes that a node has had in memory."""
+    text = Path(f"/proc/{machine.node.pid}/status").read_text()
+    return int(text.partition("VmHWM:")[2].split()[0]) * 1024 / 1e6
+
+
+def ask_for(machine: Machine, archive: Archive, index: CountingIndex, way: str) -> None:
+    """Have pip or uv get the wheel of a second index through the node of a machine."""
+    (folder := machine.home.with_suffix(".project")).mkdir()
+    url = f"{index.origin}/packages/{archive.filename}"
+    command = ["download", "-q", "--no-deps", "--no-cache-dir", "--trusted-host", SWITCH]
+    if way == "uv.lock":
+        project = 'name = "app"\nversion = "1"\n'
+        (folder / "pyproject.toml").write_text(f'[project]\n{project}dependencies = ["demo"]\n')
+        (folder / "uv.lock").write_text(
+            'version = 1\nrequires-python = ">=3.11"\n'
+            f'[[package]]\n{project}source = {{ virtual = "." }}\n'
+            'dependencies = [{ name = "demo" }]\n'
+            f'[[package]]\nname = "demo"\nversion = "1.0"\n'
+            f'source = {{ registry = "{index.url}" }}\n'
+            f'wheels = [{{ url = "{url}", hash = "sha256:{archive.sha256}" }}]\n'
+        )
+        command = ["run", "--", str(programs.require("uv")), "sync", "-q", "--frozen", "--no-cache"]
+    elif way == "#sha256=":
+        command.append(f"{url}#sha256={archive.sha256}")
+    else:
+        command += [way, index.url, "demo"]
+    environ = {name: value for name, value in machine.environ.items() if name != "PIP_FIND_LINKS"}
+    subprocess.run(
+        ["nsenter", "-t", str(machine.pid), "-n", sys.executable, "-m", "dpip", *command],
+        cwd=folder,
+        env=environ | {"TMPDIR": str(folder), "UV_PYTHON": sys.executable},
+        check=True,
+    )
+
+
+def measure_way(count: int, way: str, archive: Archive) -> list[str]:
+    """Return one row of the table for a second index."""
+    with (
+        tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder,
+        Lab(Path(folder)) as lab,
+    ):
+        lab.connect()
+        index = lab.enter_context(CountingIndex(host=SWITCH))
+        index.add("demo", archive)
+        machines = lab.start(count, cluster=CLUSTER, public_hosts=index.origin)
+        lab.wait_for_peers()
+        started = time.monotonic()
+        with ThreadPoolExecutor(count) as pool:
+            list(pool.map(lambda machine: ask_for(machine, archive, index, way), machines))
+        return [
+            *(str(count), way, f"{index.file_bytes / len(archive.content):.2f}"),
+            f"{time.monotonic() - started:.1f}",
+            f"{max(map(peak_memory, machines)):.0f}",
+        ]
+
+
+def second_index(args: argparse.Namespace) -> None:
+    """Print the table for a second index."""
+    archive = wheel("demo", "1.0", size=args.size)
+    print("| nodes | way | copies | last node, s | largest node, MB |\n" + "|---" * 5 + "|")
+    for count in args.nodes:
+        for way in WAYS:
+            print("|", " | ".join(measure_way(count, way, archive)), "|", flush=True)
+
+
 def main() -> None:
     """Print a Markdown table."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -110,7 +185,11 @@ def main() -> None:
     parser.add_argument("--files", type=int, default=8)
     parser.add_argument("--size", type=int, default=2 * 10**6, help="bytes of each file")
     parser.add_argument("--idle", type=float, default=60, help="seconds to measure idle nodes")
+    parser.add_argument("--second-index", action="store_true", help="compare the four ways")
     args = parser.parse_args()
+    if args.second_index:
+        second_index(args)
+        return
     columns = [name for name in COLUMNS if args.idle or not name.startswith("idle")]
     print("|", " | ".join(columns), "|\n" + "|---" * len(columns) + "|")
     for count in args.nodes:

@@ -127,6 +127,8 @@ class Machine:
     pid: int
     home: Path
     node: subprocess.Popen[bytes]
+    environ: dict[str, str]
+    """The variables of the node, which commands need too."""
 
     def get(self, path: str) -> bytes:
         with (
@@ -177,8 +179,10 @@ class Lab(contextlib.ExitStack):
         self._hosts.write_text("127.0.0.1 localhost\n")
         self.machines: list[Machine] = []
         self.index = CountingIndex(host=SWITCH)
+        self._is_connected = False
 
     def connect(self) -> None:
+        self._is_connected = True
         self.enter_context(inside(self._namespace()))
         ip("link set lo up", "link add lan type bridge mcast_snooping 0")
         ip(f"addr add {SWITCH}/24 dev lan", f"link set lan address {_mac(254)} up")
@@ -197,7 +201,8 @@ class Lab(contextlib.ExitStack):
 
     def start(self, count: int, *, liars: int = 0, **settings: str) -> list[Machine]:
         """Start the machines, whose nodes have these settings; the first ones lie."""
-        self.connect()
+        if not self._is_connected:
+            self.connect()
         for number in range(1, count + 1):
             self.machines.append(self._machine(number, count, settings, lies=number <= liars))
         for machine in self.machines:
@@ -223,15 +228,16 @@ class Lab(contextlib.ExitStack):
             hosts.write(f"{address} {CLUSTER}\n")
         given = {"home": str(home), "index_url": self.index.url, "port": "4747", **settings}
         environ = {f"DPIP_{name.upper()}": value for name, value in given.items()}
+        environ = {**os.environ, **environ, "RESOLV_MULTI": "on", "no_proxy": "*"}
         program = [sys.executable, *(("-c", LIAR) if lies else ("-m", "dpip")), "node", "run"]
         node = subprocess.Popen(
             ["nsenter", "-t", str(pid), "-n", "-m", *program],
             stdout=subprocess.PIPE,
-            env={**os.environ, **environ, "RESOLV_MULTI": "on", "no_proxy": "*"},
+            env=environ,
         )
         self.enter_context(node)
         self.callback(node.kill)
-        return Machine(address, pid, home, node)
+        return Machine(address, pid, home, node, environ)
 
     def wait_for_peers(self) -> None:
         for machine in self.machines:

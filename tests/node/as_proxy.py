@@ -1,0 +1,39 @@
+"""The requests that the proxy of a command sends to a node in the test's event loop."""
+
+from __future__ import annotations
+
+import json
+
+import aiohttp
+from yarl import URL
+
+from dpip.base.http.urls import location_of
+from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION, RELAY, RelayContext
+from dpip.compose import CompleteNode
+
+
+async def relay(
+    node: CompleteNode,
+    node_url: str,
+    url: str,
+    *,
+    sha256: str = "",
+    index: str = "",
+    login: str = "",
+) -> bytes | None:
+    """Return what a tool gets for a URL; None after any failure.
+
+    `sha256` is that in the command's lock file, and `index` one whose page the tool has read.
+    """
+    indexes = (index,) if index else ()
+    context = RelayContext("http", indexes=indexes, read_from=indexes, sha256=sha256)
+    headers = {RELAY: json.dumps(context), "Accept": "text/html"}
+    headers["Authorization"] = f"Bearer {node.core.owner.token()}"
+    if login:
+        headers[INDEX_AUTHORIZATION] = login
+    target = f"{node_url}/upstream/{location_of(url)}{''.join(url.partition('?')[1:])}"
+    async with aiohttp.request("GET", URL(target, encoded=True), headers=headers) as response:
+        try:
+            return await response.read() if response.status == 200 else None
+        except aiohttp.ClientPayloadError:
+            return None
