@@ -25,7 +25,8 @@ ENVIRONMENT_PREFIX = "DPIP_"
 SECRETS = frozenset({"cluster_secret", "team"})
 """Settings that hold a password or a token. URLs may contain one too."""
 PUBLIC_HOSTS = (
-    "pypi", "download.pytorch.org", "download-r2.pytorch.org", "pypi.nvidia.com",
+    "pypi", "download.pytorch.org/whl", "download-r2.pytorch.org/whl",
+    "pypi.nvidia.com=pypi.nvidia.com",
     "github.com/*/*/releases/download", "codeberg.org/*/*/releases/download",
     "gitlab.com/*/*/-/releases",
 )  # fmt: skip
@@ -195,7 +196,9 @@ class Settings:
     among `public_hosts`, that is for this user only."""
     public_hosts: HostList = PUBLIC_HOSTS
     """Hosts whose files nodes share with each other, if they need no login. An entry may have a
-    path, in which `*` stands for one segment. `pypi` is pip's default index."""
+    path, in which `*` stands for one segment. `pypi` is pip's default index. `INDEX=FILES` lists
+    an index and the place of its files, so that plain uv uses the node for it. Members of a team
+    also have the team's entries."""
     name: Text = "dpip"
     """Name of the node, shown to its peers."""
     log_level: LogLevel = "info"

@@ -54,6 +54,19 @@ def test_files_come_from_upstream_while_the_bucket_is_down(tmp_path: Path) -> No
                 assert b"object store" in failed.value.read()
 
 
+def test_homes_share_the_files_of_a_public_host(tmp_path: Path) -> None:
+    lamp = wheel("lamp", "1.0")
+    with s3_server(tmp_path / "s3") as server, FixtureIndex() as index, FixtureIndex() as second:
+        second.add("lamp", lamp)
+        variables = {"DPIP_ARCHIVE_URL": server.bucket("hosts"), "DPIP_PUBLIC_HOSTS": second.origin}
+        path = f"/upstream/{second.origin.removeprefix('http://')}/packages/{lamp.filename}"
+        for home in ("one", "other"):
+            with node(tmp_path / home, "--index-url", index.url, port=0, **variables) as running:
+                assert get(running.url + path) == lamp.content
+                running.wait_until_idle()
+        assert second.count("/packages/") == 1
+
+
 def test_homes_share_public_archives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -76,11 +76,11 @@ class NodeApplication:
             return JsonResponses(view.pages).answer
 
         def upstream(view: View) -> Endpoint:
-            # Only the owner's requests are relayed, and the owner is a reader. The relay hands
-            # those of other readers to `host_paths`, too.
+            # Only the owner has a proxy, and the owner is a reader.
             if view.is_reader:
                 return self.relay.answer
-            return built.host_paths(self._serve_file, view).answer
+            own = built.host_paths(self._serve_file, view)
+            return partial(self.relay.answer_without_proxy, own, is_reader=False)
 
         def provenance(_: View) -> Endpoint:
             return built.attestations().of_download

@@ -52,8 +52,19 @@ def test_an_entry_can_be_a_folder_on_a_host_without_tls() -> None:
     assert not hosts.lists("http://mirror.test:8080/wheels-internal/lamp.whl")
 
 
+def test_an_entry_can_name_an_index_and_the_place_of_its_files() -> None:
+    hosts = PublicHosts(["wheels.test/cpu=files.test", "http://whole.test", "part.test/wheels"])
+    assert hosts.indexes == {
+        "https://wheels.test/cpu/": "https://files.test/",
+        "http://whole.test/simple/": "http://whole.test/",
+    }
+    assert hosts.lists("https://files.test/lamp.whl")
+    assert not hosts.lists("https://wheels.test/secret/lamp.whl")
+
+
 @pytest.mark.parametrize(
-    "entry", ["", "*", "*.test", "me@host", "host:99999", "host/a?b", "ftp://a"]
+    "entry",
+    ["", "*", "*.test", "me@host", "host:99999", "host/a?b", "ftp://a", 'a/"', "a=", "a/*=b"],
 )
 def test_an_invalid_entry_is_refused(entry: str) -> None:
     with pytest.raises(UsageError, match="invalid public host"):

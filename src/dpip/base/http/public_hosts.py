@@ -7,6 +7,10 @@ still be secret. So the setting `public_hosts` lists those that are known to be 
     github.com/*/*/releases/download           a part of a host; * stands for one segment
     http://mirror.example:8080/wheels          the same without TLS
     pypi                                       the hosts of pip's default index
+    wheels.example/cpu=files.example           an index, and where its files are; both are listed
+
+The last form is for uv, which uses a node only for the indexes that its settings name, each with
+one URL below which all its files are. A host without a path is taken to have its index at /simple/.
 """
 
 from __future__ import annotations
@@ -16,14 +20,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import index_root, origin
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 PUBLIC_INDEX = "pypi"
 """The entry for the public index. dpip asks pip where that is."""
-_ENTRY = re.compile(r"(?:https?://)?(?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::\d{1,5})?(?:/[^\s?#@%\\]*)?")
+_ENTRY = re.compile(r"(?:https?://)?(?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::\d{1,5})?(?:/[\w.~*+/-]*)?")
 
 
 class PublicHost(NamedTuple):
@@ -35,7 +39,7 @@ class PublicHost(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> PublicHost:
         """Read an entry other than `PUBLIC_INDEX`. Raises UsageError."""
-        url = text if "://" in text else f"https://{text}"
+        url = _with_scheme(text)
         try:
             if _ENTRY.fullmatch(text):
                 return cls(origin(url), tuple(filter(None, urlsplit(url).path.split("/"))))
@@ -56,9 +60,27 @@ class PublicHosts:
     """The entries of the setting. Raises UsageError."""
 
     def __init__(self, entries: Iterable[str]) -> None:
-        listed = set(entries)
-        self.has_public_index = PUBLIC_INDEX in listed
-        self.hosts = [PublicHost.parse(entry) for entry in sorted(listed - {PUBLIC_INDEX})]
+        self.entries = tuple(sorted(set(entries)))
+        self.has_public_index = PUBLIC_INDEX in self.entries
+        self.hosts: list[PublicHost] = []
+        self.indexes: dict[str, str] = {}
+        """The URL below which each known index has its files, by that of the index."""
+        for entry in self.entries:
+            if entry != PUBLIC_INDEX:
+                self._add(entry)
+
+    def _add(self, entry: str) -> None:
+        first, *files = parts = entry.split("=", 1)
+        self.hosts += map(PublicHost.parse, parts)
+        if files:
+            self.indexes[_root(first, entry)] = _root(files[0], entry)
+        elif not self.hosts[-1].segments:
+            root = _root(first, entry)
+            self.indexes.setdefault(f"{root}simple/", root)
+
+    def indexes_of(self, url: str) -> list[str]:
+        """Return the known indexes that may list the file at a URL."""
+        return [index for index, files in self.indexes.items() if url.startswith(files)]
 
     def lists(self, url: str) -> bool:
         """Return whether an entry other than `PUBLIC_INDEX` covers a URL that has no secret."""
@@ -68,9 +90,25 @@ class PublicHosts:
         return any(host.origin == place and host.has(segments) for host in self.hosts)
 
 
+def _with_scheme(text: str) -> str:
+    return text if "://" in text else f"https://{text}"
+
+
+def _root(text: str, entry: str) -> str:
+    """Return a part of an entry as one URL that ends with a slash. Raises UsageError."""
+    if "*" in text or (root := index_root(_with_scheme(text))) is None:
+        hint = "write an index and the host of its files, such as wheels.example/cpu=files.example"
+        raise UsageError(f"invalid public host: {entry!r}", hint=hint)
+    return root
+
+
 def is_plain_url(url: str) -> bool:
     """Return whether a URL has no login and no query, and a path that all servers read alike."""
     if not url.startswith(("http://", "https://")) or "?" in url:
+        return False
+    try:
+        origin(url)
+    except ValueError:
         return False
     parts = urlsplit(url)
     # A server may take /public/../secret/, /public/%2e%2e/secret/ or /public/..;/secret/ for

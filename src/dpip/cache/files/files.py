@@ -55,7 +55,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
     WholeFile,
 )
-from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.content_store import StoreDamaged
 
 if TYPE_CHECKING:
@@ -488,7 +488,10 @@ class Files:
     def _fetch(self, record: FileRecord) -> PartialDownload:
         # Other hosts may be private, so peers and the bucket do not hear of their files.
         origin = fetcher_for(self._upstream, record)
-        return self._downloader.fetch(record, origin=origin, shareable=record.is_shareable)
+        # Such a download shows what a URL has. Others would only show that the hash exists.
+        must_ask_host = self._must_download and record.index_url == PUBLIC_URLS
+        shareable = record.is_shareable and not must_ask_host
+        return self._downloader.fetch(record, origin=origin, shareable=shareable)
 
     def _find(self, key: str, filename: str) -> FileRecord | None:
         # The relay has chosen this record among all that list the file, and its page may not be

@@ -128,6 +128,19 @@ class RelayedFiles:
         # In an outage, the stored copy is better than none.
         return await self._serve_file(request, found)
 
+    async def serve_public(
+        self, request: ToolRequest, file: FileRecord, *, download: bool
+    ) -> Response:
+        """Return a file to a caller that cannot be sent on to the host; see `public_indexes.py`."""
+        await self._rules.wait_until_loaded()
+        await self._rules.check_filename(request.archive_name)
+        try:
+            return await self._serve_file(request, file, download=download)
+        except _HostFailed as failure:
+            raise failure.cause from None
+        except KnownFileFailed as failure:
+            raise failure.error from None
+
     # Files whose hash the command gives
 
     def _hash_of_command(self, request: ToolRequest, name: str) -> str:

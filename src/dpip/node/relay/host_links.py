@@ -202,7 +202,12 @@ def _prefix(request: HostRequest) -> str:
     """Return PREFIX for links. On pages it is relative, since a reverse proxy may add a path."""
     if not request.location:
         return PREFIX
-    path: bytes = request.http["raw_path"]
+    return relative_prefix(request.http)
+
+
+def relative_prefix(http: Request) -> str:
+    """Return the relative link to PREFIX from the path of a request below it."""
+    path: bytes = http["raw_path"]
     return "../" * (path.count(b"/") - PREFIX.count("/"))
 
 

@@ -201,6 +201,17 @@ class RelayedPages:
             response = await asyncio.to_thread(encoded, request, page)
         return relayed_page(request, page, response)
 
+    async def filtered(self, request: ToolRequest, address: PageAddress) -> Page:
+        """Return a page under the rules. Raises IndexRefusal and the errors of `PageCache`."""
+        await self._rules.wait_until_loaded()
+        wanted = page_request(request.http, address.name, request.context.started)
+        page = await self._get(request, address, wanted, self._client(request, address))
+        return await self._pages.filter(page, wanted)
+
+    async def finish(self, name: str) -> None:
+        """Wait until the pages of a project that have arrived are stored."""
+        await self._pages.writes.finish(name)
+
     async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a current page for the request of a file, before any filter.
 

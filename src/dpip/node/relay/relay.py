@@ -34,6 +34,7 @@ from dpip.node.relay.files import RelayedFiles
 from dpip.node.relay.host_links import FOLLOWED_FILES, writes_no_lock
 from dpip.node.relay.json_api import RelayedJson
 from dpip.node.relay.pages import RelayedPages
+from dpip.node.relay.public_indexes import PublicIndexes
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.names import project_from_filename
@@ -61,7 +62,7 @@ MAX_FILE_HOSTS = 8
 
 
 class Relay:
-    """Answers `/upstream/<host>/<path>`; `own` answers all but the owner's proxy."""
+    """Answers `/upstream/<host>/<path>`; only the owner's proxy may name any host."""
 
     def __init__(
         self,
@@ -94,6 +95,15 @@ class Relay:
             files=files,
             traffic=traffic,
         )
+        self._public = PublicIndexes(
+            index,
+            pages.upstream.catalog,
+            defaults,
+            connections=connections,
+            pages=self._pages,
+            files=self._files,
+            serve_own_file=own.serve_file,
+        )
         self._json = RelayedJson(index, rules, connections, defaults, own)
 
     async def answer(self, http: Request, location: str) -> Response:
@@ -103,7 +113,7 @@ class Relay:
             # The URL of upstream may have a token in its path.
             return uncached_json(await self._defaults.describe(self._own_pages.upstream))
         if context is None or not self._is_owner(http):
-            return await self._own.answer(http, location)
+            return await self.answer_without_proxy(self._own, http, location, is_reader=True)
         try:
             # The node may have been restarted while a tool runs.
             await self._defaults.load()
@@ -119,6 +129,13 @@ class Relay:
             filename = location.rstrip("/").rpartition("/")[2]
             await self._rules.check_filename(filename)
             raise NotForPackages(str(error)) from None
+
+    async def answer_without_proxy(
+        self, own: HostPaths, http: Request, location: str, *, is_reader: bool
+    ) -> Response:
+        """Answer for a listed host, or else from the node's `own` index as the caller sees it."""
+        response = await self._public.answer(http, location, is_reader=is_reader)
+        return response or await own.answer(http, location)
 
     async def aclose(self) -> None:
         """Close all connections."""

@@ -21,7 +21,7 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server import STALE, NoVulnerabilityData, PageFormat
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable
+    from collections.abc import Awaitable, Callable
 
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.simple.model import File
@@ -40,14 +40,19 @@ def unchanged_response(request: ToolRequest, page: Page) -> PageResponse | None:
     return response if response.url == request.url else None
 
 
-def encoded(request: ToolRequest, page: Page) -> PageResponse:
-    """Return a page in the host's format, with the host's links. Blocks."""
+def encoded(
+    request: ToolRequest, page: Page, link: Callable[[str], str] | None = None
+) -> PageResponse:
+    """Return a page in the host's format, with the host's links or a `link` for each. Blocks."""
     project, sent = page.content.project, page.content.response
     if sent is not None:
         # What downloads have shown about a file would get into lock files, which must not differ.
         originals = {file.url: file for file in sent.decode(page.name).files}
         files = (_as_sent(file, originals.get(file.url, file), page) for file in project.files)
         project = replace(project, files=tuple(files))
+    if link is not None:
+        linked = (structs.replace(file, url=link(file.url)) for file in project.files)
+        project = replace(project, files=tuple(linked))
     if request.accepts_json and (sent is None or sent.is_json):
         form, body = PageFormat.JSON, encode_json_page(project)
     else:

@@ -1,0 +1,291 @@
+"""`/upstream/<host>/<path>` for the hosts in the setting `public_hosts`, without a command's proxy.
+
+Image builds, runners and plain uv ask the node in the place of a listed index. A member of a team
+asks for a file with `?sha256=`. None of them need be the owner, and yet they choose the URL and
+may choose the hash. So they get exactly what anybody could get from the host, less what the rules
+withhold:
+
+- Only listed URLs are requested, and only pages and archives. No login, cookie, query or client
+  certificate goes with the request, neither the caller's nor the node's.
+- A page that the owner has fetched with a login is neither sent nor searched.
+- A stored file that is not for everybody is not sent. The host has to send those bytes itself.
+- A name that has another source is not requested, unless its route leads to that very index.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import dataclass
+from posixpath import commonpath
+from typing import TYPE_CHECKING
+from urllib.parse import unquote, urljoin
+
+from starlette.responses import Response
+
+from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import connection_settings
+from dpip.base.http.urls import REDIRECTS, location_of
+from dpip.cache.pages.clients import IndexRefusal
+from dpip.client.ipc.relay_protocol import RelayContext
+from dpip.ipfs.archive import is_sha256
+from dpip.node.access.access_control import CROSS_SITE
+from dpip.node.relay.host_links import relative_prefix
+from dpip.node.relay.pages import PageAddress
+from dpip.node.relay.responses import encoded, relayed, with_notes
+from dpip.node.relay.tool_request import ToolRequest
+from dpip.simple.model import File
+from dpip.simple.names import project_from_filename
+from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamUnavailable
+from dpip.store.catalog.file_records import PUBLIC_URLS, to_record
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.node.index import Index
+    from dpip.node.relay.connections import ToolConnections
+    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.files import RelayedFiles
+    from dpip.node.relay.pages import RelayedPages
+    from dpip.simple.page import PageContent
+    from dpip.simple.server import ServeFile
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+
+MAX_INDEXES = 1000
+"""Indexes that callers may name. Any path on a host may be one, and each takes memory."""
+
+
+@dataclass(frozen=True)
+class AnonymousRequest(ToolRequest):
+    """A request of which nothing that may be a login reaches the host."""
+
+    @property
+    def url(self) -> str:
+        """The URL without its query."""
+        return super().url.partition("?")[0]
+
+    @property
+    def accepts_pages(self) -> bool:
+        """True: unlike a proxy, the node could not leave the request to the host."""
+        return True
+
+    def _for_host(self, name: bytes) -> None:
+        del name
+
+
+class PublicIndexes:
+    """Answers for the listed hosts. `serve_own_file` has the files of the node's own index."""
+
+    def __init__(
+        self,
+        index: Index,
+        catalog: Catalog,
+        defaults: DefaultIndexes,
+        *,
+        connections: ToolConnections,
+        pages: RelayedPages,
+        files: RelayedFiles,
+        serve_own_file: ServeFile,
+    ) -> None:
+        self._index = index
+        self._catalog = catalog
+        self._defaults = defaults
+        self._connections = connections
+        self._pages = pages
+        self._files = files
+        self._serve_own_file = serve_own_file
+        self._connection: ConnectionSettings | None = None
+        self._roots: set[str] = set()
+
+    async def answer(self, http: Request, location: str, *, is_reader: bool) -> Response | None:
+        """Return a page or a file of a listed host; None if the node's own index is meant."""
+        if http.get(CROSS_SITE) or not location:
+            return None
+        if sha256 := http.query_params.get("sha256"):
+            return await self._by_hash(http, sha256)
+        is_of_public_index = self._defaults.is_public(location)
+        if is_of_public_index or (request := await self._request(http)) is None:
+            return None
+        if (name := project_from_filename(request.archive_name)) is not None:
+            return (
+                None if await self._is_own_file(request, name) else await self._file(request, name)
+            )
+        address = self._pages.address_in(request)
+        if address is None or address.root in self._defaults.roots:
+            return None
+        return await self._page(request, address, is_reader=is_reader)
+
+    async def _request(self, http: Request) -> AnonymousRequest | None:
+        """Return the request for the host; None unless that is listed. The list has the scheme."""
+        for scheme in ("https", "http"):
+            if self._defaults.is_public_url(AnonymousRequest(http, RelayContext(scheme)).url):
+                await self._defaults.load()
+                if self._connection is None:
+                    # A certificate is a login, and what comes unverified is not the host's.
+                    found = await asyncio.to_thread(connection_settings)
+                    self._connection = found._replace(client_certificate="", trusted_hosts=())
+                return AnonymousRequest(http, RelayContext(scheme, self._connection))
+        return None
+
+    # Pages
+
+    async def _page(
+        self, request: ToolRequest, address: PageAddress, *, is_reader: bool
+    ) -> Response:
+        # The same words for a private name as for an unknown one.
+        unknown = ProjectNotFound(f"the index has no project {address.name!r}")
+        is_hidden = self._index.is_private(address.name) and not is_reader
+        if is_hidden or not await self._index.may_ask(address.name, address.root):
+            raise unknown
+        if request.url != address.url:
+            # Each spelling of a name would be a request to the host.
+            return Response(None, 301, {"location": self._link(request, address.url)})
+        self._admit(address.root)
+        try:
+            page = await self._pages.filtered(request, address)
+        except IndexRefusal as refusal:
+            status, target = refusal.response.status, refusal.response.headers.get("location")
+            if status in REDIRECTS and target and not refusal.response.has_login:
+                link = self._link(request, urljoin(request.url, target))
+                return Response(None, 307, {"location": link})
+            # Indexes on object stores, such as PyTorch's, answer 403 for the names that they lack.
+            if status in {403, 404}:
+                raise unknown from None
+            raise UpstreamUnavailable(f"{address.url} returned {status}") from None
+        if not _is_anonymous(page.content):
+            # In an outage, the cache falls back on any stored page.
+            raise UpstreamUnavailable(f"{address.url} cannot be fetched")
+        response = await asyncio.to_thread(
+            encoded, request, page, lambda url: self._link(request, url)
+        )
+        return with_notes(relayed(request, response, page.name, is_stale=page.is_stale), page)
+
+    def _admit(self, root: str) -> None:
+        """Raise UpstreamUnavailable for one index too many."""
+        is_named = root in self._defaults.public_hosts.indexes
+        if root not in self._roots and not is_named and len(self._roots) >= MAX_INDEXES:
+            hint = "name this one as an index in the setting public_hosts"
+            raise UpstreamUnavailable("this node relays too many indexes", hint=hint)
+        self._roots.add(root)
+
+    def _link(self, request: ToolRequest, url: str) -> str:
+        """Return a link to this node for a listed URL. Clients fetch all others themselves."""
+        if not self._defaults.is_public_url(url):
+            return url
+        return relative_prefix(request.http) + location_of(url)
+
+    # Files
+
+    async def _by_hash(self, http: Request, sha256: str) -> Response:
+        """Return the file with a hash, as a member of the team asks for it."""
+        await self._defaults.load()
+        request = await self._request(http)
+        name = project_from_filename(request.filename) if request else None
+        if not (request and name and is_sha256(sha256) and await self._index.may_ask(name, "")):
+            raise FileNotFound("this node relays no such file")
+        # If upstream needs a login, its files must not become a member's public ones.
+        if self._defaults.roots_with_files_at(request.location) and not self._index.is_restricted():
+            # Upstream may be a mirror, and the node's only way to the public index.
+            try:
+                return await self._serve_own_file(http, sha256, request.filename)
+            except FileNotFound:
+                if self._defaults.replaces_file(request.location):
+                    raise
+        return await self._serve(request, _record(request, name, sha256))
+
+    async def _is_own_file(self, request: ToolRequest, name: str) -> bool:
+        """Return whether the node's own index decides about a file."""
+        index, location = self._index, request.location
+        if not await index.may_ask(name, ""):
+            return True
+        if not self._defaults.roots_with_files_at(location):
+            return False
+        # Upstream is on this host too, perhaps beside other indexes.
+        urls = await asyncio.to_thread(self._catalog.file_urls, name)
+        is_listed = _is_at(urls.get(request.archive_name, ""), request)
+        return is_listed or index.is_restricted() or index.is_composed
+
+    async def _file(self, request: ToolRequest, name: str) -> Response:
+        """Return the file at a URL, by its hash if a page has that."""
+        listed = await self._find(request, name)
+        if request.filename != request.archive_name:
+            # Metadata is kept for each index apart, because any index can claim any hash.
+            if listed is None or not listed.sidecar:
+                raise FileNotFound("the index offers no metadata file")
+            return await self._serve(request, listed)
+        if listed is None or listed.sha256 is None:
+            file = _record(request, name, None)
+            stored = self._catalog.for_index(PUBLIC_URLS).file(file.key, file.filename)
+            if stored and self._connections.is_down(request):
+                return await self._serve(request, stored)
+            # Without a hash, the host may have replaced the file since it was stored.
+            return await self._serve(request, file, must_ask_host=True)
+        file = listed._replace(index_url=PUBLIC_URLS, url=request.url)
+        # Any index can list any URL. The operator has vouched only for those in the setting.
+        is_vouched_for = listed.index_url in self._defaults.public_hosts.indexes_of(request.url)
+        is_certain = is_vouched_for or self._catalog.was_downloaded(file)
+        return await self._serve(request, file, must_ask_host=not is_certain)
+
+    async def _serve(
+        self, request: ToolRequest, file: FileRecord, *, must_ask_host: bool = False
+    ) -> Response:
+        download = must_ask_host or bool(file.sha256 and self._is_hidden(file.sha256))
+        return await self._files.serve_public(request, file, download=download)
+
+    def _is_hidden(self, sha256: str) -> bool:
+        """Return whether the store may have a file with this hash that is not for everybody."""
+        if self._index.private_files.is_private(sha256):
+            return True
+        # The files of an upstream that needs a login have no marks.
+        is_suspect = self._index.is_restricted() and self._catalog.is_stored(sha256)
+        return is_suspect and not self._catalog.for_index(PUBLIC_URLS).files_with_key(sha256)
+
+    async def _find(self, request: ToolRequest, name: str) -> FileRecord | None:
+        """Return the entry of a file on a listed page. Tools with a lock file request no pages."""
+        await self._pages.finish(name)
+        named = self._defaults.public_hosts.indexes_of(request.url)
+        # The nearest first: an index of CUDA builds hardly lists the files of that for the CPU.
+        named.sort(key=lambda root: -len(commonpath([_path(root), _path(request.url)])))
+        for root in dict.fromkeys([*named, *self._catalog.indexes(name)]):
+            if self._defaults.is_public_url(root + name):
+                content = self._catalog.for_index(root).content(name)
+                if file := await asyncio.to_thread(_entry, content, root, name, request):
+                    return file
+        for root in named:
+            with contextlib.suppress(DpipError):
+                page = await self._pages.look_up(request, PageAddress(root, name))
+                if file := await asyncio.to_thread(_entry, page.content, root, name, request):
+                    return file
+        return None
+
+
+def _is_anonymous(content: PageContent) -> bool:
+    return content.response is not None and not content.response.has_login
+
+
+def _entry(
+    content: PageContent | None, root: str, name: str, request: ToolRequest
+) -> FileRecord | None:
+    """Return the file of a request as a page lists it for anybody. Blocks."""
+    if content is None or content.response is None or not _is_anonymous(content):
+        return None
+    # As it was sent, and without the hashes that the owner's downloads have shown.
+    files = content.response.with_files_named(request.archive_name).decode(name).files
+    return next((to_record(name, file, root) for file in files if _is_at(file.url, request)), None)
+
+
+def _record(request: ToolRequest, name: str, sha256: str | None) -> FileRecord:
+    file = File(request.filename, request.url, {"sha256": sha256} if sha256 else {})
+    return to_record(name, file, PUBLIC_URLS)
+
+
+def _is_at(url: str, request: ToolRequest) -> bool:
+    """Return whether a URL is that of the archive of a request. Tools quote paths differently."""
+    folder = request.location.rpartition("/")[0]
+    return unquote(location_of(url)) == f"{folder}/{request.archive_name}"
+
+
+def _path(url: str) -> str:
+    return "/" + location_of(url).partition("/")[2]
