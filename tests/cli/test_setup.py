@@ -20,6 +20,8 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
+from dpip.client.project_indexes import extra_indexes
+
 pytestmark = pytest.mark.process
 PROJECT = """\
 [project]
@@ -185,6 +187,22 @@ def test_a_project_is_set_up_without_a_change_that_git_sees(user: Path) -> None:
     assert not Path(".venv/pip.conf").exists()
     Path("uv.toml").write_text("offline = false\n")
     assert "not set up: uv" in dpip("setup", "--project").stdout
+
+
+def test_plain_uv_gets_a_listed_index_from_the_node(user: Path) -> None:
+    lamp = wheel("lamp", "1.0")
+    with FixtureIndex() as second:
+        second.add("lamp", lamp)
+        assert dpip("config", "set", "public_hosts", f"pypi,{second.origin}").returncode == 0
+        assert dpip("setup").returncode == 0
+        # The index is named in uv's settings, but the user has not chosen it for any package.
+        named = extra_indexes(["uv", "sync"], Path.cwd(), os.environ, ())
+        assert second.url not in {index.url for index in named}
+        install = ("uv", "pip", "install", "--no-cache", "--index-url", second.url, "lamp")
+        for target in ("first", "again"):
+            done = run(*install, "--target", str(user / target))
+            assert done.returncode == 0, done.stderr
+        assert second.count(f"/packages/{lamp.filename}") == 2  # the wheel and its metadata
 
 
 def test_a_link_in_a_project_is_not_followed(user: Path) -> None:

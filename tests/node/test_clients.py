@@ -195,7 +195,7 @@ def test_plain_uv_and_a_mirror_with_paths_of_its_own(place: Place) -> None:
     with FixtureIndex() as mirror:
         mirror.add("mirrored", wheel("mirrored", "1.0+own"))
         with node(Path(os.environ["DPIP_HOME"]), "--index-url", mirror.url, port=0) as running:
-            values = uv_values(running.url, "user")
+            values = uv_values(running.url, "user", {})
             settings = "".join(f"{name} = {value}\n" for name, value in values.items())
             (place.folder / "uv.toml").write_text(settings)
             said = place.run(uv, "pip", "install", "--target", "out", "mirrored")

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 
 
 MAX_INDEXES = 32
+PROXIED_INDEX = "dpip-public"
+"""How the names of the indexes begin that `dpip setup` writes into uv's settings."""
 _VARIABLES = (
     *("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PDM_PYPI_URL", "PIPENV_PYPI_MIRROR"),
     *("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX"),
@@ -68,6 +70,9 @@ def extra_indexes(
     found: dict[NamedIndex, None] = {}
     roots = set(map(index_root, known))
     for index in _configured(command, folder, environ):
+        if index.name.startswith(PROXIED_INDEX):
+            # The user has not chosen it, so it is no reason to ask it for a private name.
+            continue
         if (root := index_root(index.url)) and root not in roots:
             found[replace(index, url=root, file_origin=index_root(index.file_origin) or "")] = None
     return list(found)[:MAX_INDEXES]

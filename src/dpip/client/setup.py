@@ -14,6 +14,8 @@ judged by what the user has written, which `restore` returns.
 from __future__ import annotations
 
 import configparser
+import hashlib
+import json
 import os
 import re
 import subprocess
@@ -37,7 +39,7 @@ from dpip.base.http.pip_config import (
     pip_of,
     public_index,
 )
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, location_of
 from dpip.base.system.places import PIP_FILE, environment_program
 from dpip.base.system.programs import find_program
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
@@ -51,11 +53,11 @@ from dpip.client.plain_tools import (
     plain_uv,
     proxy_problem,
 )
-from dpip.client.project_indexes import read_toml, table, uv_documents, uv_file
+from dpip.client.project_indexes import PROXIED_INDEX, read_toml, table, uv_documents, uv_file
 from dpip.client.target_environment import is_ours
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
 _PROJECT_KEYS = frozenset(
     {"build-backend", "build-constraint-dependencies", "conflicts", "constraint-dependencies"}
@@ -77,15 +79,23 @@ class ConfigChange:
 
 
 def changes(
-    scope: str, folder: Path, environ: Mapping[str, str], url: str, upstream: str
+    scope: str,
+    folder: Path,
+    environ: Mapping[str, str],
+    url: str,
+    upstream: str,
+    *,
+    indexes: Mapping[str, str],
 ) -> Iterator[ConfigChange]:
     """Yield what has to change for a user, the project in `folder`, or all users ("global").
 
-    `url` is that of the node. Raises UsageError if tools would send its requests to a proxy.
+    `url` is that of the node, and `indexes` are as for `uv_values`. Raises UsageError if tools
+    would send the node's requests to a proxy.
     """
     if problem := proxy_problem(environ, url):
         raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
-    found = [_for_pip(scope, folder, environ, url, upstream), *_for_uv(scope, folder, environ, url)]
+    found = [_for_pip(scope, folder, environ, url, upstream)]
+    found += _for_uv(scope, folder, environ, url, indexes)
     if scope == "user":
         # poetry is set up in the configuration of the user, so only for that scope.
         found += _for_poetry(environ, url)
@@ -183,7 +193,7 @@ def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSet
 
 
 def _for_uv(
-    scope: str, folder: Path, environ: Mapping[str, str], url: str
+    scope: str, folder: Path, environ: Mapping[str, str], url: str, indexes: Mapping[str, str]
 ) -> Iterator[ConfigChange]:
     # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
     # field"). So one old uv anywhere on PATH is enough to leave the file alone.
@@ -204,7 +214,7 @@ def _for_uv(
             reason = "this project has settings for uv; use `dpip setup --user` or `dpip run -- uv`"
             yield ConfigChange("uv", reason=reason)
             return
-    text = add(read(path), "", uv_values(url, scope))
+    text = add(read(path), "", uv_values(url, scope, indexes))
     try:
         tomllib.loads(text)
     except ValueError:
@@ -217,8 +227,11 @@ def _for_uv(
         yield from _ignored_by_git(path)
 
 
-def uv_values(url: str, scope: str) -> dict[str, str]:
-    """Return the settings with which uv uses a node in place of the public index."""
+def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings with which uv uses a node in place of the public index and `indexes`.
+
+    Those are `PublicHosts.indexes`: by the URL of each, the one below which it has its files.
+    """
     public = public_index()
     index = public.url.rstrip("/")
     page = urlsplit(index)
@@ -230,13 +243,32 @@ def uv_values(url: str, scope: str) -> dict[str, str]:
         "artifact-base-url": f"{url}/upstream/{public.files}/packages/",
     }
     # Where a project has another default index, uv would refuse a proxy for an unknown one.
-    known = f'[{{name = "dpip-public", url = "{index}", explicit = true}}]'
-    values = ", ".join(f'{key} = "{value}"' for key, value in proxy.items())
+    known: list[dict[str, object]] = [{"name": PROXIED_INDEX, "url": index, "explicit": True}]
+    proxies = [proxy]
+    for root, files in indexes.items():
+        if root == index_root(index):
+            continue
+        word = hashlib.sha256(root.encode()).hexdigest()[:8]
+        name = f"{PROXIED_INDEX}-{word}"
+        known.append({"name": name, "url": root, "explicit": True, "artifact-base-url": files})
+        proxies.append({
+            "name": f"dpip-{scope}-{word}",
+            "url": f"{url}/upstream/{location_of(root)}",
+            # By its URL, uv would take a project's own entry, and miss the `artifact-base-url`.
+            "proxy-for": name,
+            "artifact-base-url": f"{url}/upstream/{location_of(files)}",
+        })  # fmt: skip
     return {
         "preview-features": '["proxy-index"]',
-        "proxy-index": f"[{{{values}}}]",
-        "index": known,
+        "proxy-index": _inline_tables(proxies),
+        "index": _inline_tables(known),
     }
+
+
+def _inline_tables(rows: Iterable[Mapping[str, object]]) -> str:
+    """Return an array of tables as one line of TOML."""
+    pairs = ((f"{key} = {json.dumps(value)}" for key, value in row.items()) for row in rows)
+    return "[" + ", ".join("{" + ", ".join(each) + "}" for each in pairs) + "]"
 
 
 def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:

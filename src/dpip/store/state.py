@@ -161,6 +161,14 @@ class State:
         own, in_force = self._own_table(), self.routing_table()
         return sorted(pattern for pattern in own if in_force.get(pattern) != own[pattern])
 
+    def team_hosts(self) -> list[str]:
+        """Return the entries that the rules of the team add to the setting `public_hosts`."""
+        query = (
+            "SELECT value FROM teams, json_each(CAST(rules AS TEXT), '$.public_hosts')"
+            " WHERE is_joined"
+        )
+        return [entry for (entry,) in self.read(query)]
+
     def _own_table(self) -> dict[str, str]:
         uploaded = self.read("SELECT DISTINCT project FROM uploads")
         return self.routes() | {name: PRIVATE for (name,) in uploaded}

@@ -58,5 +58,5 @@ async def test_the_page_has_the_lines_for_an_image_build(office: Office) -> None
     page = (await get(office, f"{PUBLIC}/"))[2]
     guide = (ROOT / "docs/how-to/tools.md").read_text("utf-8")
     assert guide.partition("```dockerfile\n")[2].partition("\n\n")[0] in page
-    [proxy] = tomllib.loads((await get(office, f"{PUBLIC}/uv.toml"))[2])["proxy-index"]
+    proxy, _ = tomllib.loads((await get(office, f"{PUBLIC}/uv.toml"))[2])["proxy-index"]
     assert proxy["artifact-base-url"].startswith(f"{PUBLIC}/upstream/")

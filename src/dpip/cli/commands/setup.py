@@ -23,6 +23,7 @@ from dpip.base.config_lines import restore
 from dpip.base.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.pip_config import pip_index, public_index
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
@@ -99,7 +100,10 @@ def set_up(
     config = replace(config, **own)
     require_port(config)
     node = _url(config, scope)
-    planned = list(setup.changes(scope, Path.cwd(), os.environ, node, own["index_url"]))
+    indexes = _public_hosts(config).indexes
+    planned = list(
+        setup.changes(scope, Path.cwd(), os.environ, node, own["index_url"], indexes=indexes)
+    )
     files = {each.path: each for each in planned if each.path}
     answer: dict[str, Any] = {
         "node": without_credentials(node),
@@ -129,6 +133,16 @@ def set_up(
         if tool.tool in changed and not tool.uses_node
     ]
     return answer
+
+
+def _public_hosts(config: Settings) -> PublicHosts:
+    """Return the hosts that the node relays: its own, and those of its team."""
+    if not config.team:
+        return PublicHosts(config.public_hosts)
+    from dpip.store.databases import Databases  # noqa: PLC0415 - only members need it
+
+    with Databases(config.home) as databases:
+        return PublicHosts([*config.public_hosts, *databases.state.team_hosts()])
 
 
 def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:

@@ -42,6 +42,7 @@ class WebService(Service):
             identify=partial(identify, core.access, core.owner),
             maintenance=core.maintenance,
             membership=team.membership,
+            defaults=core.defaults,
             stop=core.stop,
         )
         self.routes = [

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.node.maintenance.schedule import StoreMaintenance
     from dpip.node.readiness import Readiness
+    from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.settings import Settings
     from dpip.store.stores import Stores
 
@@ -36,6 +37,7 @@ class WebSite:
     peers: PeersService
     identify: Callable[[Request], Visitor]
     maintenance: StoreMaintenance
+    defaults: DefaultIndexes
     stop: asyncio.Event
     """Ends the event streams, for which a server that stops would wait."""
     membership: Membership | None = None

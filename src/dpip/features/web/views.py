@@ -32,6 +32,7 @@ from dpip.store.catalog.totals import totals
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.base.http.public_hosts import PublicHosts
     from dpip.features.web.search import IsVisible
     from dpip.features.web.site import WebSite
     from dpip.features.web.visitors import Visitor
@@ -77,7 +78,7 @@ class Views:
         health = await site.readiness.describe(detailed=visitor.is_owner)
         problems = health.get("problems", [])
         values = {"problems": problems, **_address(url)}
-        values["uv_settings"] = await self.run(_uv_settings, url)
+        values["uv_settings"] = await self.run(_uv_settings, url, site.defaults.public_hosts)
         if visitor.is_reader:
             recent, alarms = [], []
             team = site.membership.describe() if site.membership else None
@@ -101,7 +102,7 @@ class Views:
 
     async def uv_file(self, url: str) -> bytes:
         """Return the `uv.toml` with which uv uses this node, for image builds."""
-        if not (text := await self.run(_uv_settings, url)):
+        if not (text := await self.run(_uv_settings, url, self._site.defaults.public_hosts)):
             raise FileNotFound("this node has no pip, so it does not know the public index")
         return f"{text}\n".encode()
 
@@ -204,13 +205,15 @@ class Views:
             log.warning("cannot update the search index: %s", error.message)
 
 
-_uv_values = lru_cache(maxsize=8)(uv_values)
+@lru_cache(maxsize=8)
+def _uv_values(url: str, hosts: PublicHosts) -> dict[str, str]:
+    return uv_values(url, "node", hosts.indexes)
 
 
-def _uv_settings(url: str) -> str:
+def _uv_settings(url: str, hosts: PublicHosts) -> str:
     """Return a `uv.toml` for the node at a URL; empty if the public index is not known."""
     try:
-        lines = [f"{key} = {value}" for key, value in _uv_values(url, "node").items()]
+        lines = [f"{key} = {value}" for key, value in _uv_values(url, hosts).items()]
     except PipMissing:
         return ""
     # An older uv shows the line at which it stops.
