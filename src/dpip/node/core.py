@@ -55,9 +55,9 @@ class NodeCore:
 
         # Where packages come from, and who may have them
         self.index = index = Index(settings, stored)
-        self.defaults = DefaultIndexes(
-            index, catalog, PublicHosts(settings.public_hosts), is_chosen=bool(settings.index_url)
-        )
+        of_team = stored.state.team_hosts() if settings.team else []
+        hosts = PublicHosts([*settings.public_hosts, *of_team])
+        self.defaults = DefaultIndexes(index, catalog, hosts, is_chosen=bool(settings.index_url))
         self.access = PackageAccess(settings, stored, index, owner=self.owner)
         self.changes = StateChanges(stored, index)
         self.pages = Pages(settings, stored, index)

@@ -10,6 +10,7 @@ class TeamRules(msgspec.Struct, frozen=True):
     """`routes` has the sources TEAM and DEFAULT_SOURCE only: the URLs of indexes may be secret.
 
     `cooldown` is in seconds. `malicious` has the OSV records about malware, by project.
+    `public_hosts` is the setting of that name, which `State.team_hosts` reads.
     """
 
     name: str = ""
@@ -18,6 +19,7 @@ class TeamRules(msgspec.Struct, frozen=True):
     cooldown: float = 0.0
     cooldown_exceptions: tuple[str, ...] = ()
     malicious: dict[str, list[Advisory]] = {}
+    public_hosts: tuple[str, ...] = ()
 
 
 encode_rules = msgspec.json.Encoder(order="deterministic").encode

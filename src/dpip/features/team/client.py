@@ -22,6 +22,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedLogin
 from dpip.base.http.pip_config import connection_settings
+from dpip.client.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.features.team import protocol
 from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.repository import NodeRefused, UpstreamUnavailable
@@ -85,7 +86,8 @@ class TeamClient:
         self._pool = AsyncPool()
         self._connection = connection
         self._login = {"Authorization": f"Bearer {invitation.token}"}
-        self._files: IndexClient | None = None
+        self._files: dict[bool, IndexClient] = {}
+        """By `public_only`."""
         self._proven_at = 0.0
         self._clock_offset = _clock_offset()
         self._has_dead_connections = False
@@ -162,11 +164,14 @@ class TeamClient:
             self._proven_at = time.time()
         return None if isinstance(answer, protocol.CannotAnswer) else answer
 
-    def files(self) -> IndexClient:
-        """Return the client for files, which sends the token. Raises TeamError unless connected."""
-        if self._files is None or not self.is_connected:
+    def files(self, *, public_only: bool = False) -> IndexClient:
+        """Return the client for files, which sends the token. Raises TeamError unless connected.
+
+        With `public_only`, the team's node sends no private file in spite of the token.
+        """
+        if not self._files or not self.is_connected:
             raise self.why_not()
-        return self._files
+        return self._files[public_only]
 
     def why_not(self) -> TeamError:
         """Return why the team's node is not connected."""
@@ -233,10 +238,13 @@ class TeamClient:
             self._connection = await asyncio.to_thread(connection_settings)
         url = self.invitation.url
         transport = partial(AsyncTransport, url, self._connection, pool=self._pool)
-        if self._files is None:
+        if not self._files:
             login = FixedLogin(url, self._login["Authorization"])
-            with_token = transport(timeout=self._settings.upstream_timeout, login=login)
-            self._files = IndexClient(url, transport=with_token)
+            with_token = partial(transport, timeout=self._settings.upstream_timeout, login=login)
+            self._files = {
+                False: IndexClient(url, transport=with_token()),
+                True: IndexClient(url, transport=with_token(headers={PUBLIC_ONLY: "1"})),
+            }
         timeout = self._settings.timeouts.team_response
         if is_held:
             timeout += protocol.HOLD

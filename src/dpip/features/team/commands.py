@@ -134,6 +134,8 @@ def _join(args: argparse.Namespace) -> Result:
         f"joined:  {short_line(rules.name)} at {invitation.url}",
         f"rules:   {_summary(rules)}",
     ]
+    if hosts := [entry for entry in rules.public_hosts if entry not in loaded.public_hosts]:
+        lines.append(f"public:  {', '.join(hosts)} (files from there are shared with peers too)")
     lines.append(f"changed: {Home(loaded.home).config} (the setting team)")
     done = None
     if wants_setup:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.features.guard.rules import Subject
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.features.team.client import InvitationRefused, TeamError
@@ -70,6 +71,7 @@ def keep_rules(teams: Teams, invitation: Invitation, answer: RulesAnswer) -> Tea
         rules = decode_rules(answer.rules)
         if not Routes.from_patterns(rules.routes).sources <= {TEAM, DEFAULT_SOURCE}:
             raise UsageError("unknown source of a route")
+        PublicHosts(rules.public_hosts)
     except (msgspec.DecodeError, UsageError) as error:
         message = f"cannot read the rules of the team's node {invitation.url}: {error}"
         raise TeamError(message, hint="update dpip") from None

@@ -65,6 +65,7 @@ class TeamServer:
         self._stored = core.stored
         self._index = core.index
         self._pages = core.pages
+        self._defaults = core.defaults
         self._tokens = PrivatePackages(core.stored.state)
         self._guard = guard
         self._members = members
@@ -197,6 +198,7 @@ class TeamServer:
             cooldown=policy.cooldown.seconds,
             cooldown_exceptions=policy.cooldown.exceptions_without_logins(),
             malicious=policy.advisories.malicious(),
+            public_hosts=self._defaults.public_hosts.entries,
         )
         encoded = encode_rules(rules)
         serial = Teams(self._stored.state).own_serial(sha256(encoded).hexdigest(), time.time())

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.base.handlers.requests import POST
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import Subject
@@ -95,7 +96,7 @@ class TeamService(Service, Explainer):
         self.membership = Membership(
             index.client,
             Teams(core.stored.state),
-            core.changes.reload_rules,
+            self._apply_rules,
             self.holdings_for_team,
             _machine(settings),
             timeouts=settings.timeouts,
@@ -104,6 +105,12 @@ class TeamService(Service, Explainer):
         self.page_copies.append(index)
         self.file_sources.append(TeamSource(index, core.index.is_private))
         self.before_packages.append(self.membership.require_rules)
+
+    async def _apply_rules(self) -> None:
+        core = self._core
+        of_team = await asyncio.to_thread(core.stored.state.team_hosts)
+        core.defaults.public_hosts = PublicHosts([*core.settings.public_hosts, *of_team])
+        await core.changes.reload_rules()
 
     def start(self, url: str) -> None:
         """Start the background tasks."""

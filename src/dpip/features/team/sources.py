@@ -14,6 +14,7 @@ from urllib.parse import quote
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.http.urls import location_of
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.files.sources import BlobReader, OriginSource
 from dpip.features.team.protocol import AskPage, PageAnswer
@@ -25,6 +26,7 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
+from dpip.store.catalog.file_records import PUBLIC_URLS
 from dpip.store.catalog.senders import TEAM_SENDER
 
 if TYPE_CHECKING:
@@ -105,9 +107,24 @@ class TeamSource:
             return None
         if self._is_private(record.project):
             return None
-        url = f"{client.invitation.url}/files/{record.sha256}/{quote(record.filename)}"
-        there = replace(request, record=record._replace(url=url), origin=None, origin_error=None)
-        return _TeamReader(OriginSource(self._index).open(there))
+        path = f"/files/{record.sha256}/{quote(record.filename)}"
+        if record.index_url == PUBLIC_URLS:
+            # The team's node needs the URL to download the file for all members.
+            path = f"/upstream/{location_of(record.url)}?sha256={record.sha256}"
+        record = record._replace(url=client.invitation.url + path)
+        there = replace(request, record=record, origin=None, origin_error=None)
+        return _TeamReader(OriginSource(_PublicFiles(client)).open(there))
+
+
+class _PublicFiles(FilesByUrl):
+    """Any page or lock file can claim the hash of a private file, which would be public here."""
+
+    def __init__(self, client: TeamClient) -> None:
+        self._client = client
+
+    def fetcher_for_url(self, url: str) -> FileFetcher:
+        del url
+        return self._client.files(public_only=True)
 
 
 class _TeamReader(BlobReader):

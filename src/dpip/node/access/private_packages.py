@@ -18,7 +18,9 @@ from typing import TYPE_CHECKING
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import header
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
+from dpip.client.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
 from dpip.ipfs.gateway import requested_path
@@ -133,7 +135,7 @@ class FileAccessControl:
         raise FileNotFound(f"no page lists a file {file.archive_name!r} with that hash")
 
     async def _may_read(self, request: Request, file: RequestedFile) -> bool:
-        if not self._readers.is_allowed(request):
+        if not self._readers.is_allowed(request) or header(request, PUBLIC_ONLY.encode()):
             return False
         if file.key not in self._private_files.owner_files or self._is_owner(request):
             return True

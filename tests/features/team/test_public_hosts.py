@@ -1,0 +1,223 @@
+"""A server downloads the files of listed hosts once: for members, and for tools without dpip."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+from urllib.parse import urljoin
+
+import aiohttp
+import pytest
+from tests import programs
+from tests.features.team.office import JSON, Office, dpip, in_office
+from tests.node.as_proxy import relay
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+from dpip.base.http.credentials import basic
+from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.http.urls import location_of
+from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
+from dpip.features.guard.rules import Action
+
+CPU, CUDA = wheel("lamp", "1.0", size=1000), wheel("lamp", "1.0", size=1001)
+SECRET = wheel("acme", "1.0")
+
+
+def listed_index(office: Office, archive: Archive = CPU) -> FixtureIndex:
+    """Start an index, and add it to the list of the team's node."""
+    index = office.enter_context(FixtureIndex())
+    index.add("lamp", archive)
+    defaults = office.server.core.defaults
+    defaults.public_hosts = PublicHosts([*defaults.public_hosts.entries, index.origin])
+    return index
+
+
+def file_at(index: FixtureIndex, archive: Archive = CPU) -> str:
+    return f"{index.origin}/packages/{archive.filename}"
+
+
+def downloads(index: FixtureIndex) -> int:
+    whole = (seen for seen in index.requests if "range" not in seen.headers)
+    return sum(seen.path.endswith(".whl") for seen in whole)
+
+
+async def ask(office: Office, url: str, **headers: str) -> bytes | int:
+    """Ask the server in the place of a host, as somebody without a token."""
+    target = f"{office.url}/upstream/{url.partition('://')[2]}"
+    with contextlib.suppress(aiohttp.ClientPayloadError):
+        async with office.session.get(target, headers=JSON | headers) as response:
+            return await response.read() if response.status == 200 else response.status
+    return 0
+
+
+async def store_secret(office: Office) -> None:
+    """Have the team's node store the file of a private name."""
+    company = office.enter_context(FixtureIndex())
+    company.add("acme", SECRET)
+    office.route("acme", company.url)
+    bob = await office.member("bob")
+    assert await bob.versions("acme") == ["1.0"]
+    assert await bob.download(SECRET) == (200, SECRET.content)
+
+
+@in_office()
+async def test_members_take_one_copy_of_a_file_of_the_teams_list(office: Office) -> None:
+    index = listed_index(office)
+    for name in ("alice", "bob"):
+        member = await office.member(name)
+        assert (
+            await relay(member.node, member.url, file_at(index), sha256=CPU.sha256) == CPU.content
+        )
+    assert downloads(index) == 1
+    assert office.server.stored.catalog.is_stored(CPU.sha256)
+
+
+@in_office()
+async def test_the_teams_list_is_announced_and_ends_with_leave(office: Office) -> None:
+    index, invitation = listed_index(office), (await office.invite()).text
+    code, said = await dpip(office, "alice", "join", invitation, "--no-setup")
+    assert code == 0
+    assert f"public:  {index.origin} " in said
+    assert office.node("alice", team=invitation).core.defaults.is_public_url(file_at(index))
+    assert (await dpip(office, "alice", "leave"))[0] == 0
+    assert not office.node("alice").core.defaults.is_public_url(file_at(index))
+
+
+@in_office()
+async def test_a_lock_file_cannot_make_a_private_file_public(office: Office) -> None:
+    index = listed_index(office)
+    await store_secret(office)
+    alice = await office.member()
+    assert not await relay(alice.node, alice.url, file_at(index), sha256=SECRET.sha256)
+    assert not alice.node.stored.catalog.is_stored(SECRET.sha256)
+    assert await ask(office, f"{file_at(index)}?sha256={SECRET.sha256}") != SECRET.content
+
+
+@in_office()
+async def test_a_public_page_cannot_make_a_private_file_public(office: Office) -> None:
+    await store_secret(office)
+    claim = Archive(CPU.filename, SECRET.content)
+    office.index.add("lamp", claim)
+    office.index.switches.wrong_bytes = True
+    alice = await office.member()
+    assert await alice.versions("lamp") == ["1.0"]
+    with contextlib.suppress(aiohttp.ClientPayloadError):
+        assert (await alice.download(claim))[1] != SECRET.content
+    assert not alice.node.stored.catalog.is_stored(SECRET.sha256)
+
+
+@in_office()
+async def test_a_server_is_no_open_proxy(office: Office) -> None:
+    listed, internal = listed_index(office), office.enter_context(FixtureIndex())
+    internal.add("lamp", CPU)
+    for url in (
+        f"{internal.url}lamp/",
+        file_at(internal),
+        f"{file_at(internal)}?sha256={CPU.sha256}",
+    ):
+        assert await ask(office, url) == 404
+    assert isinstance(await ask(office, f"{listed.origin}/admin/keys.txt"), int)
+    assert not internal.requests
+    assert not listed.requests
+
+    secrets = {"cookie": "a=b", INDEX_AUTHORIZATION: basic("me", "secret")}
+    assert await ask(office, file_at(listed), **secrets) == CPU.content
+    assert not any(seen.headers.keys() & {"cookie", "authorization"} for seen in listed.requests)
+
+
+@in_office()
+async def test_builds_with_one_file_name_are_relayed_side_by_side(office: Office) -> None:
+    builds = {archive: listed_index(office, archive) for archive in (CPU, CUDA)}
+    for archive, index in [*builds.items()] * 2:
+        page = await ask(office, f"{index.url}lamp/")
+        assert isinstance(page, bytes)
+        [file] = json.loads(page)["files"]
+        link = urljoin(f"{office.url}/upstream/{location_of(index.url)}lamp/", file["url"])
+        assert link == f"{office.url}/upstream/{location_of(file_at(index))}"
+        assert await ask(office, f"{file_at(index)}.metadata") == archive.metadata
+        assert await ask(office, file_at(index)) == archive.content
+        assert downloads(index) == 1
+
+
+@in_office()
+async def test_a_file_without_a_hash_comes_from_its_host(office: Office) -> None:
+    index = listed_index(office)
+    index.switches.hashes = False
+    assert await ask(office, file_at(index)) == CPU.content
+    index.projects["lamp"] = [CUDA]
+    assert await ask(office, file_at(index)) == CUDA.content
+
+
+@in_office()
+async def test_blocks_hold_for_a_listed_index(office: Office) -> None:
+    index = listed_index(office)
+    index.add("lamp", wheel("lamp", "0.9"))
+    await office.rule(Action.BLOCK, "lamp==1.0")
+    page = await ask(office, f"{index.url}lamp/")
+    assert isinstance(page, bytes)
+    assert [file["filename"] for file in json.loads(page)["files"]] == ["lamp-0.9-py3-none-any.whl"]
+    assert await ask(office, file_at(index)) == 403
+    assert await ask(office, f"{file_at(index)}?sha256={CPU.sha256}") == 403
+
+
+@in_office()
+async def test_private_names_are_not_asked_of_a_listed_host(office: Office) -> None:
+    index = listed_index(office)
+    office.route("lamp", "private")
+    token = {"authorization": f"Bearer {(await office.invite()).token}"}
+    for url in (f"{index.url}lamp/", file_at(index), f"{file_at(index)}?sha256={CPU.sha256}"):
+        assert await ask(office, url) == await ask(office, url, **token) == 404
+    assert not index.requests
+
+    office.route("lamp", index.url)
+    assert await ask(office, f"{index.url}lamp/") == 404
+    assert isinstance(await ask(office, f"{index.url}lamp/", **token), bytes)
+    assert await ask(office, file_at(index), **token) == CPU.content
+
+
+@in_office()
+async def test_what_the_owner_got_with_a_login_is_not_relayed(office: Office) -> None:
+    index, login = listed_index(office), basic("me", "secret")
+    page = f"{index.url}lamp/"
+    index.switches.credentials = ("me", "secret")
+    for url in (page, file_at(index)):
+        assert await relay(
+            office.server, office.url, url, index=page.removesuffix("lamp/"), login=login
+        )
+    for index.switches.status in (None, 503):
+        for url in (page, file_at(index), f"{file_at(index)}?sha256={CPU.sha256}"):
+            assert isinstance(await ask(office, url), int)
+
+
+@pytest.mark.process
+@in_office()
+async def test_plain_uv_uses_the_server_and_locks_the_original_urls(office: Office) -> None:
+    index, folder = listed_index(office), office.folder
+    async with office.session.get(f"{office.url}/uv.toml") as response:
+        (settings := folder / "config" / "uv").mkdir(parents=True)
+        (settings / "uv.toml").write_bytes(await response.read())
+    (folder / "pyproject.toml").write_text(
+        '[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
+        '[tool.uv.sources]\nlamp = { index = "second" }\n'
+        f'[[tool.uv.index]]\nname = "second"\nurl = "{index.url.rstrip("/")}"\nexplicit = true\n'
+    )
+
+    def uv(config: Path, *words: str) -> None:
+        variables = {"XDG_CONFIG_HOME": str(config), "UV_PYTHON": sys.executable}
+        command = [str(programs.require("uv")), "--no-cache", *words]
+        subprocess.run(command, cwd=folder, env=os.environ | variables, check=True)
+
+    await asyncio.to_thread(uv, folder / "nothing", "lock")
+    direct = (lock := folder / "uv.lock").read_text()
+    assert tomllib.loads(direct)["package"][1]["wheels"][0]["url"] == file_at(index)
+    await asyncio.to_thread(uv, settings.parent, "sync", "--locked")
+    assert office.server.stored.catalog.is_stored(CPU.sha256)
+    lock.unlink()
+    await asyncio.to_thread(uv, settings.parent, "lock")
+    assert lock.read_text() == direct
