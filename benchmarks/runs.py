@@ -120,7 +120,7 @@ class Bench:
                 environ["UV_PROJECT_ENVIRONMENT"] = environ["VIRTUAL_ENV"]
                 shutil.copytree(self._locked(requirements), empty, dirs_exist_ok=True)
             if tool == "uv sync after setup" and node:
-                settings = uv_values(node.url, "project").items()
+                settings = uv_values(node.url, "project", {}).items()
                 Path(empty, "uv.toml").write_text("".join(f"{k} = {v}\n" for k, v in settings))
                 environ["UV_CONFIG_FILE"] = str(Path(empty, "uv.toml"))
             before, started = node.processor() if node else 0, time.perf_counter()

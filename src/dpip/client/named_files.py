@@ -15,6 +15,7 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
@@ -79,6 +80,12 @@ def _split(url: str) -> tuple[str, str]:
     return f"{scheme}://{host.rpartition('@')[2]}", unquote(path)
 
 
+@lru_cache(maxsize=64)
+def _origin(host: str) -> tuple[str, str, int] | None:
+    """Return scheme, host and port; None if invalid. A lock file has thousands of URLs on one."""
+    return origin(host) if index_root(host) else None
+
+
 class NamedFiles:
     """The files of a command by their URL, and its pages of `--find-links`."""
 
@@ -91,9 +98,9 @@ class NamedFiles:
     def add(self, url: str, sha256: str, *, is_direct: bool = False) -> None:
         """Add a file. If it is named twice with different hashes, neither counts."""
         host, path = _split(url)
-        if index_root(host) is None:
+        if (place := _origin(host)) is None:
             return  # the tool reports an invalid URL
-        key, file = (origin(host), path), NamedFile(sha256, is_direct or not sha256)
+        key, file = (place, path), NamedFile(sha256, is_direct or not sha256)
         if (known := self._files.setdefault(key, file)) != file:
             self._files[key] = NamedFile(sha256 if known.sha256 == sha256 else "", is_direct=True)
         self.origins.add(host)
@@ -116,7 +123,7 @@ class NamedFiles:
     def get(self, url: str) -> NamedFile | None:
         """Return what the command says about a valid URL; None if it does not name it."""
         host, path = _split(url)
-        return self._files.get((origin(host), path)) if index_root(host) else None
+        return self._files.get((place, path)) if (place := _origin(host)) else None
 
 
 def as_requested(url: str) -> str:
