@@ -37,10 +37,10 @@ from dpip.features.guard.rules import (
 from dpip.features.guard.store import RulingLog, team_rules, team_serial
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.news.trust import key_hash
-from dpip.simple.codecs import DIGEST_KEY
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.catalog import deletions
+from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL
 from dpip.store.catalog.tombstones import QUARANTINED, Reason, has_vanished
 

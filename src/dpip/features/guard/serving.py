@@ -34,7 +34,7 @@ from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.gateway import requested_path
 from dpip.ipfs.unixfs import children, get
-from dpip.simple.codecs import DIGEST_KEY
+from dpip.store.catalog.digest_paths import DIGEST_KEY
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

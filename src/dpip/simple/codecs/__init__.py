@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     )
     from dpip.simple.codecs.project_list import HtmlListReader
     from dpip.simple.codecs.rendering import (
-        DIGEST_KEY,
         RenderedPage,
         file_key,
         file_keys,
@@ -43,7 +42,6 @@ else:
 
 
 __all__ = [
-    "DIGEST_KEY",
     "HtmlListReader",
     "HtmlPage",
     "RenderedPage",

@@ -28,9 +28,8 @@ GZIP_LEVEL = 3
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 _HEX = b"0123456789abcdef"
 _UNRESERVED = f"{ascii_letters}{digits}._~-".encode()
-DIGEST_KEY = "blake2b-"
-"""The start of the key of a file that no page lists, but whose URL has its BLAKE2b digest."""
-_KEY = re.compile(rf"(?:url-|{DIGEST_KEY})?[0-9a-f]{{64}}")
+_KEY = re.compile(r"(?:url-|blake2b-)?[0-9a-f]{64}")
+"""A file's SHA-256. Without one, a hash of its URL, or of the BLAKE2b digest in that."""
 
 
 @dataclass(slots=True)

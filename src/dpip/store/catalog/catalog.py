@@ -21,10 +21,11 @@ import sqlite3
 import zlib
 from typing import TYPE_CHECKING, Any
 
-from dpip.simple.codecs import DIGEST_KEY, render
+from dpip.simple.codecs import render
 from dpip.simple.model import Project
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog import page_rows, schema
+from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import (
     BY_URL,
     OWN_INDEX,

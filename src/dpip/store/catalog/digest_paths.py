@@ -17,8 +17,8 @@ import re
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from dpip.simple.codecs import DIGEST_KEY
-
+DIGEST_KEY = "blake2b-"
+"""The start of the key of such a file."""
 _URL = re.compile(r"https?://[^/]+/packages/([0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60})/([^/?#]+)")
 
 

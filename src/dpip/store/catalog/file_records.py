@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.simple.codecs import DIGEST_KEY, file_key
+from dpip.simple.codecs import file_key
 from dpip.simple.filenames import are_safe_filenames, is_safe_filename
-from dpip.store.catalog.digest_paths import DigestPath
+from dpip.store.catalog.digest_paths import DIGEST_KEY, DigestPath
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -36,7 +36,7 @@ from dpip.features.peers.transfer.verification import (
 )
 from dpip.home import disk_errors
 from dpip.ipfs.archive import is_sha256
-from dpip.simple.codecs import DIGEST_KEY
+from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.senders import cluster_sender
 
 if TYPE_CHECKING:
