@@ -11,6 +11,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import sys
@@ -73,6 +74,19 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("outside") and not _is_outside_run(item.config):
         pytest.skip("needs the real index: run it with `-m outside`")
     _may_start_processes = any(map(item.get_closest_marker, ("process", "full", "outside")))
+
+
+def pytest_sessionstart() -> None:
+    """Ask pip for its default index once, so that the answer is in dpip's cache for every test.
+
+    Otherwise the first test that needs it would start pip, and fail unless it is marked `process`.
+    Which test is the first depends on the order, and on what the machine has cached before.
+    """
+    # The tests of `ipfs/` also run without the rest of dpip.
+    with contextlib.suppress(ModuleNotFoundError):
+        from dpip.base.http.pip_config import public_index
+
+        public_index()
 
 
 @pytest.fixture(autouse=True)
