@@ -49,6 +49,19 @@ if TYPE_CHECKING:
     from dpip.store.stores import Stores
 
 
+def record_at(
+    url: str, name: str, filename: str, key: str, index_url: str = PUBLIC_URLS
+) -> FileRecord:
+    """Return the record of a project's file that is found without a page.
+
+    `key` is its SHA-256, the key of its `DigestPath`, or empty if no hash is known.
+    """
+    # The query may be a token, so it is never stored. The download uses the tool's own URL.
+    url, sha256 = storable_url(url), key if is_sha256(key) else None
+    key = key or f"url-{url_digest(url)}"
+    return FileRecord(key, filename, name, url, sha256, index_url=index_url)
+
+
 class FilesByHash:
     """Decides who may have the file that a tool requests."""
 
@@ -67,17 +80,12 @@ class FilesByHash:
         return self._defaults.is_public_url(request.url)
 
     def record(self, request: ToolRequest, name: str, key: str) -> FileRecord:
-        """Return the record of the file at the URL of a request.
-
-        `key` is its SHA-256, the key of its `DigestPath`, or empty if no hash is known.
-        """
-        # The query may be a token, so it is never stored. The download uses the tool's own URL.
-        url = storable_url(request.url)
+        """Return the record of the file at the URL of a request; see `record_at`."""
         if self.is_public(request):
             index_url = PUBLIC_URLS
         else:
             index_url = OWNER_URLS if request.is_verified else OWNER_URLS + UNVERIFIED
-        return _record(key or f"url-{url_digest(url)}", request.archive_name, name, url, index_url)
+        return record_at(request.url, name, request.archive_name, key, index_url)
 
 
 class DigestUrls:
@@ -158,7 +166,7 @@ class PublicIndexFiles:
             return None
         resources(http).enter_context(self._pages.writes.answering())
         self._pages.writes.fetch_later((OWN_INDEX, name), partial(self._look_up, name, filename))
-        files = self._files.for_file(_record(key, filename, name, url), self._index.files)
+        files = self._files.for_file(record_at(url, name, filename, key), self._index.files)
         server = FileServer(pages=self._pages, files=files, renews_links=False)
         serve = counting_hits(self._rules.guard_files(OWN_INDEX, server.answer), self._traffic)
         try:
@@ -184,7 +192,3 @@ async def join_with_page(pages: Pages, name: str) -> None:
     await pages.writes.finish(name)
     written = await asyncio.to_thread(pages.upstream.catalog.add_rows_for_stored, name)
     await asyncio.wrap_future(written)
-
-
-def _record(key: str, filename: str, name: str, url: str, index: str = PUBLIC_URLS) -> FileRecord:
-    return FileRecord(key, filename, name, url, key if is_sha256(key) else None, index_url=index)

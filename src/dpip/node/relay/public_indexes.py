@@ -30,11 +30,11 @@ from dpip.cache.pages.clients import IndexRefusal
 from dpip.client.ipc.relay_protocol import RelayContext
 from dpip.ipfs.archive import is_sha256
 from dpip.node.access.access_control import CROSS_SITE
+from dpip.node.relay.files_by_hash import record_at
 from dpip.node.relay.host_links import relative_prefix
 from dpip.node.relay.pages import PageAddress
 from dpip.node.relay.responses import encoded, relayed, with_notes
 from dpip.node.relay.tool_request import ToolRequest
-from dpip.simple.model import File
 from dpip.simple.names import project_from_filename
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.file_records import PUBLIC_URLS, to_record
@@ -193,7 +193,7 @@ class PublicIndexes:
             except FileNotFound:
                 if self._defaults.replaces_file(request.location):
                     raise
-        return await self._serve(request, _record(request, name, sha256))
+        return await self._serve(request, record_at(request.url, name, request.filename, sha256))
 
     async def _is_own_file(self, request: ToolRequest, name: str) -> bool:
         """Return whether the node's own index decides about a file."""
@@ -216,7 +216,7 @@ class PublicIndexes:
                 raise FileNotFound("the index offers no metadata file")
             return await self._serve(request, listed)
         if listed is None or listed.sha256 is None:
-            file = _record(request, name, None)
+            file = record_at(request.url, name, request.filename, "")
             stored = self._catalog.for_index(PUBLIC_URLS).file(file.key, file.filename)
             if stored and self._connections.is_down(request):
                 return await self._serve(request, stored)
@@ -274,11 +274,6 @@ def _entry(
     # As it was sent, and without the hashes that the owner's downloads have shown.
     files = content.response.with_files_named(request.archive_name).decode(name).files
     return next((to_record(name, file, root) for file in files if _is_at(file.url, request)), None)
-
-
-def _record(request: ToolRequest, name: str, sha256: str | None) -> FileRecord:
-    file = File(request.filename, request.url, {"sha256": sha256} if sha256 else {})
-    return to_record(name, file, PUBLIC_URLS)
 
 
 def _is_at(url: str, request: ToolRequest) -> bool:
