@@ -193,13 +193,8 @@ class RelayedPages:
         if request.http.method != "GET":
             raise NotForPackages("only complete pages are cached")
         has_rules, client = self._has_rules(request, address), self._client(request, address)
-        wanted = page_request(request.http, address.name, request.context.started)
         try:
-            getting = self._get(request, address, wanted, client)
-            if address.name == LINKS:
-                page = await self.links.apply(await getting, wanted)
-            else:
-                page = await self._pages.filter(getting, self._index_url(request, address), wanted)
+            page = await self._filtered(request, address, client)
         except IndexRefusal as refusal:
             if request.has_password_in(refusal.response):
                 raise NotForPackages("a redirect with a password is not cached") from None
@@ -230,9 +225,7 @@ class RelayedPages:
     async def filtered(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a page under the rules. Raises IndexRefusal and the errors of `PageCache`."""
         await self._rules.wait_until_loaded()
-        wanted = page_request(request.http, address.name, request.context.started)
-        getting = self._get(request, address, wanted, self._client(request, address))
-        return await self._pages.filter(getting, self._index_url(request, address), wanted)
+        return await self._filtered(request, address, self._client(request, address))
 
     async def finish(self, name: str) -> None:
         """Wait until the pages of a project that have arrived are stored."""
@@ -274,6 +267,15 @@ class RelayedPages:
             return False
         # Rules judge a file by its page, or by how that has changed.
         return not self._has_rules(request, address)
+
+    async def _filtered(
+        self, request: ToolRequest, address: PageAddress, client: ToolClient
+    ) -> Page:
+        wanted = page_request(request.http, address.name, request.context.started)
+        getting = self._get(request, address, wanted, client)
+        if address.name == LINKS:
+            return await self.links.apply(await getting, wanted)
+        return await self._pages.filter(getting, self._index_url(request, address), wanted)
 
     async def _get(
         self, request: ToolRequest, address: PageAddress, wanted: PageRequest, client: ToolClient
