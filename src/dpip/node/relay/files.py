@@ -31,7 +31,7 @@ from dpip.ipfs.archive import is_sha256
 from dpip.node.relay.direct_urls import DirectUrls
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages
 from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
-from dpip.node.relay.files_by_hash import FilesByHash, join_with_page
+from dpip.node.relay.files_by_hash import join_with_page, record_at
 from dpip.node.relay.pages import PageAddress
 from dpip.simple.model import is_valid_filename
 from dpip.simple.repository import (
@@ -45,7 +45,13 @@ from dpip.simple.repository import (
 )
 from dpip.simple.server import METADATA_SUFFIX, FileServer, RequestedFile, naming_outage
 from dpip.store.catalog.deletions import deleted_files
-from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS, UNVERIFIED, to_records
+from dpip.store.catalog.file_records import (
+    OWN_INDEX,
+    OWNER_URLS,
+    PUBLIC_URLS,
+    UNVERIFIED,
+    to_records,
+)
 from dpip.store.catalog.page_values import offered
 
 if TYPE_CHECKING:
@@ -99,7 +105,6 @@ class RelayedFiles:
         self._defaults = defaults
         self._connections = connections
         self._relayed_pages = relayed_pages
-        self._by_hash = FilesByHash(defaults, connections)
         self.direct_urls = DirectUrls(index, pages, connections)
         self._digest_urls = digest_urls
         self._files = {OWN_INDEX: files}
@@ -162,14 +167,14 @@ class RelayedFiles:
                 return await self.answer(request, name)
             return await self._serve_by_hash(request, name, sha256)
         if copy := await self.direct_urls.usable_copy(request):
-            file = self._by_hash.record(request, name, copy.sha256)
+            file = self._record(request, name, copy.sha256)
             response = await self._serve_file(request, file)
             return naming_outage(response) if copy.is_stale else response
         if request.wants_stored:
             raise NotForPackages(f"{request.filename} is not stored")
         if self._offline:
             raise NotStored(f"{request.filename} is not stored, and the node is offline")
-        file = self._by_hash.record(request, name, "")
+        file = self._record(request, name, "")
         try:
             return await self._serve_file(request, file, download=True)
         except UpstreamInvalid as error:
@@ -203,7 +208,7 @@ class RelayedFiles:
 
     async def _key_in_url(self, request: ToolRequest, name: str) -> str | None:
         """Return the key that the digest in a request's URL gives, unless a page is to be used."""
-        if request.context.read_from or not self._by_hash.is_public(request):
+        if request.context.read_from or not self._may_share(request):
             return None
         key = self._digest_urls.key_of(request.url, name)
         if key is None or is_sha256(key):
@@ -218,7 +223,7 @@ class RelayedFiles:
             return True
         if self._rules.need_page(name):
             return True
-        if self._catalog.is_stored(sha256) or self._by_hash.is_public(request):
+        if self._catalog.is_stored(sha256) or self._may_share(request):
             return False
         # Upstream's files are shared whichever host it has, but only its page says which these are:
         # a company's server has other repositories too.
@@ -259,17 +264,14 @@ class RelayedFiles:
         """Note a file as deleted if its page, which was just fetched, lacks it."""
         if self._connections.is_down(request) or not is_sha256(request.context.sha256):
             return None
-        pages, is_public = (
-            await self._pages_listing(request, name),
-            self._by_hash.is_public(request),
-        )
+        pages, may_share = await self._pages_listing(request, name), self._may_share(request)
         # With several indexes on the host, nothing says which of them has had the file. A query may
         # be a login.
         if len(pages) != 1 or "?" in request.url:
             return None
         # A full disk must not fail the download.
         with contextlib.suppress(DpipError):
-            return await self._relayed_pages.note_unlisted(request, pages[0], is_public=is_public)
+            return await self._relayed_pages.note_unlisted(request, pages[0], may_share=may_share)
         return None
 
     async def _serve_by_hash(
@@ -277,7 +279,7 @@ class RelayedFiles:
     ) -> Response:
         """Return the file with a hash. Its URL is asked only if nobody else has it."""
         # A file that upstream has deleted is still upstream's, so peers are asked for it.
-        file = deleted or self._by_hash.record(request, name, sha256)
+        file = deleted or self._record(request, name, sha256)
         if self._catalog.indexes(name):
             # The stored page of another index may have put the file in quarantine.
             await self._rules.check_filename(request.archive_name)
@@ -396,13 +398,29 @@ class RelayedFiles:
             is_final = self._offline or (isinstance(error, NotStored) and not download)
             raise (KnownFileFailed(error) if is_final else _HostFailed(error)) from None
 
+    def _may_share(self, request: ToolRequest) -> bool:
+        """Return whether a request is for a host in `public_hosts`, with nothing like a login.
+
+        That is the URL which the tool has named. Where it redirects to does not matter: a release
+        on a public forge is downloaded from a signed URL on another host.
+        """
+        if self._connections.is_logged_in(request) or not request.is_verified:
+            return False
+        return self._defaults.is_public_url(request.url)
+
+    def _record(self, request: ToolRequest, name: str, key: str) -> FileRecord:
+        """Return the record of a file without a page: a shared one if it may, else the owner's."""
+        of_owner = OWNER_URLS if request.is_verified else OWNER_URLS + UNVERIFIED
+        index_url = PUBLIC_URLS if self._may_share(request) else of_owner
+        return record_at(request.url, name, request.archive_name, key, index_url)
+
     def _for_download(
         self, request: ToolRequest, file: FileRecord, *, must_ask_host: bool
     ) -> FileRecord:
         """Return the record under which a file on a page is downloaded: a shared one if it may."""
         if file.is_shareable or file.key != file.sha256 or must_ask_host:
             return file
-        if request.filename.endswith(METADATA_SUFFIX) or not self._by_hash.is_public(request):
+        if request.filename.endswith(METADATA_SUFFIX) or not self._may_share(request):
             return file
         return file._replace(index_url=PUBLIC_URLS, url=request.url)
 

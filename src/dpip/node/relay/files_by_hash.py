@@ -27,9 +27,7 @@ from dpip.simple.server import FileServer, RequestedFile
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import (
     OWN_INDEX,
-    OWNER_URLS,
     PUBLIC_URLS,
-    UNVERIFIED,
     FileRecord,
 )
 from dpip.store.catalog.url_contents import storable_url, url_digest
@@ -42,9 +40,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.traffic import Traffic
     from dpip.node.index import Index
     from dpip.node.pages import Pages
-    from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.default_indexes import DefaultIndexes
-    from dpip.node.relay.tool_request import ToolRequest
     from dpip.node.rules import ReleaseRules
     from dpip.store.stores import Stores
 
@@ -60,32 +56,6 @@ def record_at(
     url, sha256 = storable_url(url), key if is_sha256(key) else None
     key = key or f"url-{url_digest(url)}"
     return FileRecord(key, filename, name, url, sha256, index_url=index_url)
-
-
-class FilesByHash:
-    """Decides who may have the file that a tool requests."""
-
-    def __init__(self, defaults: DefaultIndexes, connections: ToolConnections) -> None:
-        self._defaults = defaults
-        self._connections = connections
-
-    def is_public(self, request: ToolRequest) -> bool:
-        """Return whether a request is for a listed host, and has nothing that may be a login.
-
-        That is the URL which the tool has named. Where it redirects to does not matter: a release
-        on a public forge is downloaded from a signed URL on another host.
-        """
-        if self._connections.is_logged_in(request) or not request.is_verified:
-            return False
-        return self._defaults.is_public_url(request.url)
-
-    def record(self, request: ToolRequest, name: str, key: str) -> FileRecord:
-        """Return the record of the file at the URL of a request; see `record_at`."""
-        if self.is_public(request):
-            index_url = PUBLIC_URLS
-        else:
-            index_url = OWNER_URLS if request.is_verified else OWNER_URLS + UNVERIFIED
-        return record_at(request.url, name, request.archive_name, key, index_url)
 
 
 class DigestUrls:
