@@ -21,7 +21,7 @@ import asyncio
 import contextlib
 import time
 from posixpath import commonpath
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
 from dpip.base.errors import DpipError
@@ -82,6 +82,13 @@ class _HostFailed(NotForPackages):
         self.cause = cause
 
 
+class _Listed(NamedTuple):
+    """The entry of a page for the URL of a request, and how it may be used."""
+
+    file: FileRecord
+    decision: FileDecision
+
+
 class RelayedFiles:
     """Gets files for tools. `files` are those of the node's own index."""
 
@@ -122,7 +129,7 @@ class RelayedFiles:
             # Before the file is left to its host, its page must show that its SHA-256 is allowed.
             with contextlib.suppress(NotForPackages):
                 return await self._serve_by_hash(request, name, key)
-        listed = await self._find(request, name)
+        listed = await self._find_on_page(request, name)
         if sha256 and not self._is_same_file(request, listed, sha256):
             deleted = None if listed else await self._note_unlisted(request, name)
             return await self._serve_by_hash(request, name, sha256, deleted)
@@ -131,28 +138,10 @@ class RelayedFiles:
             if self._offline and not request.wants_stored:
                 raise NotStored(f"{request.filename} is not stored, and the node is offline")
             # The public index must not learn a private name, nor send a stranger's file under it.
-            if self._index.is_private(name) and self._defaults.is_public(request.location):
+            if self._is_private_at_public_index(request, name):
                 raise FileNotFound(f"{name!r} has another source than the public index")
             raise NotForPackages(f"no stored page lists {request.filename}")
-        found, decision = listed
-        is_metadata = request.filename.endswith(METADATA_SUFFIX)
-        if is_metadata and not self._may_offer_metadata(request, found):
-            raise NotForPackages("the index offers no metadata file")
-        if is_metadata or sha256 or decision is FileDecision.USE:
-            return await self._serve_file(request, found)
-        if decision is not FileDecision.REVALIDATE:
-            # A stored file with this hash proves nothing about this host, which must send it.
-            return await self._serve_file(request, found, download=True)
-        # The page has no hash, so the host may have replaced the file since it was stored.
-        try:
-            return await self._serve_file(request, self._as_listed(found), download=True)
-        except _HostFailed as error:
-            # A refused login is an UpstreamUnavailable too, but the tool must hear of it.
-            is_refused = isinstance(error.cause, AccessDenied)
-            if is_refused or not isinstance(error.cause, UpstreamUnavailable):
-                raise
-        # In an outage, the stored copy is better than none.
-        return await self._serve_file(request, found)
+        return await self._serve_listed(request, listed, command_has_hash=bool(sha256))
 
     async def answer_direct(self, request: ToolRequest, name: str) -> Response:
         """Return the archive at a direct URL. `name` is empty if its own name says no project."""
@@ -201,10 +190,13 @@ class RelayedFiles:
         sha256 = request.context.sha256
         if not is_sha256(sha256) or request.filename.endswith(METADATA_SUFFIX):
             return ""
-        if self._index.is_private(name) and self._defaults.is_public(request.location):
+        if self._is_private_at_public_index(request, name):
             # A hash is no permission to ask the public index for a private name.
             return ""
         return sha256
+
+    def _is_private_at_public_index(self, request: ToolRequest, name: str) -> bool:
+        return self._index.is_private(name) and self._defaults.is_public(request.location)
 
     async def _key_in_url(self, request: ToolRequest, name: str) -> str | None:
         """Return the key that the digest in a request's URL gives, unless a page is to be used."""
@@ -214,7 +206,7 @@ class RelayedFiles:
         if key is None or is_sha256(key):
             return key
         # A stored page gives the SHA-256, by which more sources know the file.
-        return None if request.wants_stored or await self._listed(request, name) else key
+        return None if request.wants_stored or await self._on_stored_page(request, name) else key
 
     def _needs_page(self, request: ToolRequest, name: str, sha256: str) -> bool:
         """Return whether the page of a file has to be read although its hash is known."""
@@ -229,22 +221,20 @@ class RelayedFiles:
         # a company's server has other repositories too.
         return bool(self._defaults.roots_with_files_at(request.location))
 
-    def _is_same_file(
-        self, request: ToolRequest, listed: tuple[FileRecord, FileDecision] | None, sha256: str
-    ) -> bool:
+    def _is_same_file(self, request: ToolRequest, listed: _Listed | None, sha256: str) -> bool:
         """Return whether a page's entry is the file to send, given the command's own hash."""
-        if listed is None or listed[0].sha256 is None:
+        if listed is None or listed.file.sha256 is None:
             return False
         # If the two differ, a page that the tool has read wins: it would refuse any other file.
-        is_read = bool(request.context.read_from) and listed[1] is FileDecision.USE
-        return listed[0].sha256 == sha256 or is_read
+        is_read = bool(request.context.read_from) and listed.decision is FileDecision.USE
+        return listed.file.sha256 == sha256 or is_read
 
     def _look_up_later(self, request: ToolRequest, name: str) -> None:
         """Have the page of a file fetched after the install, unless a stored one lists it."""
 
         async def look_up() -> None:
-            listed = await self._listed(request, name)
-            if listed is None or self._is_due_for_recheck(listed[0]):
+            listed = await self._on_stored_page(request, name)
+            if listed is None or self._is_due_for_recheck(listed.file):
                 for address in await self._pages_listing(request, name):
                     with contextlib.suppress(ProjectNotFound):
                         await self._relayed_pages.look_up(request, address)
@@ -293,15 +283,13 @@ class RelayedFiles:
 
     # Files on pages
 
-    async def _find(
-        self, request: ToolRequest, name: str
-    ) -> tuple[FileRecord, FileDecision] | None:
+    async def _find_on_page(self, request: ToolRequest, name: str) -> _Listed | None:
         """Return the file at the URL of a request and how to use it, after fetching its page."""
         writes = self._pages.writes
         # The tool may have got the page a moment ago, before it was stored.
         await writes.finish(name)
-        listed = await self._listed(request, name)
-        if listed is not None and not self._needs_page_with_login(request, listed[0]):
+        listed = await self._on_stored_page(request, name)
+        if listed is not None and not self._needs_page_with_login(request, listed.file):
             return listed
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
         for address in await self._pages_listing(request, name):
@@ -314,7 +302,7 @@ class RelayedFiles:
                     if listed := self._first_usable(request, files):
                         break
                 await writes.finish(name)
-            if listed := await self._listed(request, name):
+            if listed := await self._on_stored_page(request, name):
                 break
         return listed
 
@@ -356,6 +344,30 @@ class RelayedFiles:
         """Return whether tools may get the node's pages for a file, which offer all metadata."""
         hosts = self._defaults
         return file.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
+
+    async def _serve_listed(
+        self, request: ToolRequest, listed: _Listed, *, command_has_hash: bool
+    ) -> Response:
+        """Return a file on a page. The host has to confirm it unless the hash can be believed."""
+        found, decision = listed
+        is_metadata = request.filename.endswith(METADATA_SUFFIX)
+        if is_metadata and not self._may_offer_metadata(request, found):
+            raise NotForPackages("the index offers no metadata file")
+        if is_metadata or command_has_hash or decision is FileDecision.USE:
+            return await self._serve_file(request, found)
+        if decision is not FileDecision.REVALIDATE:
+            # A stored file with this hash proves nothing about this host, which must send it.
+            return await self._serve_file(request, found, download=True)
+        # The page has no hash, so the host may have replaced the file since it was stored.
+        try:
+            return await self._serve_file(request, self._as_listed(found), download=True)
+        except _HostFailed as error:
+            # A refused login is an UpstreamUnavailable too, but the tool must hear of it.
+            is_refused = isinstance(error.cause, AccessDenied)
+            if is_refused or not isinstance(error.cause, UpstreamUnavailable):
+                raise
+        # In an outage, the stored copy is better than none.
+        return await self._serve_file(request, found)
 
     async def _serve_file(
         self,
@@ -424,13 +436,11 @@ class RelayedFiles:
             return file
         return file._replace(index_url=PUBLIC_URLS, url=request.url)
 
-    async def _listed(
-        self, request: ToolRequest, name: str
-    ) -> tuple[FileRecord, FileDecision] | None:
+    async def _on_stored_page(self, request: ToolRequest, name: str) -> _Listed | None:
         """Return the file that a stored page lists at the URL of a request, and how to use it."""
         catalog, root = self._catalog, self._index.upstream.root
 
-        async def listed_by(url: str) -> tuple[FileRecord, FileDecision] | None:
+        async def listed_by(url: str) -> _Listed | None:
             files = await asyncio.to_thread(
                 catalog.for_index(url).files_named, name, request.archive_name, listed=False
             )
@@ -454,15 +464,13 @@ class RelayedFiles:
                 # Upstream's page has also come with a login, and what was downloaded with that
                 # is kept under it. If upstream lists no hash, only that page knows the file.
                 with_login = await listed_by(root)
-                knows_more = with_login and with_login[0].sha256 and not found[0].sha256
-                if knows_more or self._has_other_login(request, found[0]):
+                knows_more = with_login and with_login.file.sha256 and not found.file.sha256
+                if knows_more or self._has_other_login(request, found.file):
                     return with_login or found
             return found
         return None
 
-    def _first_usable(
-        self, request: ToolRequest, files: list[FileRecord]
-    ) -> tuple[FileRecord, FileDecision] | None:
+    def _first_usable(self, request: ToolRequest, files: list[FileRecord]) -> _Listed | None:
         """Return the first of some files of a page that counts for a request, and how to use it."""
         # The query may be a signature, which differs each time that the page is sent.
         wanted = _without_query(request.url).removesuffix(METADATA_SUFFIX)
@@ -474,7 +482,7 @@ class RelayedFiles:
                 ):
                     continue
                 if decision is not FileDecision.IGNORE:
-                    return file, decision
+                    return _Listed(file, decision)
         return None
 
     def _claim(self, file: FileRecord) -> PageClaim:
