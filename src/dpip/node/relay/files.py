@@ -3,12 +3,13 @@
 A file is its hash. Once that is known, the file comes from the store; else, if it is public, from
 peers or the team's node; else from its host. The hash is known in one of three ways:
 
-1. The command gives it, in a lock file or in the fragment of a URL. Then no page is needed, and the
-   file is found even if its host has deleted it. The page is fetched afterwards.
-2. A stored page lists the file at the requested URL. `file_claims.py` decides whether that counts.
-3. The URL is on the public index, and so has a digest in it. As in 1, no page is needed.
+- The command gives it, in a lock file or in the fragment of a URL. The file is then found even if
+  its host has deleted it. Its page is fetched afterwards, unless `_needs_page` says otherwise.
+- The URL is on the public index, and so has a digest in it. Here, too, the page can wait.
+- A page lists the file at the requested URL. `file_claims.py` decides whether that counts.
 
-A file that the command names by its URL needs no hash: see `direct_urls.py`.
+`RelayedFiles.answer` tries them in this order. A file that the command names by its URL needs no
+hash: see `answer_direct` and `direct_urls.py`.
 
 Any other file is left to its host. So is one that the host refuses, so that the tool sees the real
 response. A tool's login never fetches a file that others can read. HEAD and small ranges start no
@@ -183,7 +184,7 @@ class RelayedFiles:
         except KnownFileFailed as failure:
             raise failure.error from None
 
-    # Files whose hash the command gives
+    # 1. Which hash? That of the command, or the digest in the URL
 
     def _hash_of_command(self, request: ToolRequest, name: str) -> str:
         """Return the SHA-256 that the command expects for a request, or an empty text."""
@@ -229,59 +230,7 @@ class RelayedFiles:
         is_read = bool(request.context.read_from) and listed.decision is FileDecision.USE
         return listed.file.sha256 == sha256 or is_read
 
-    def _look_up_later(self, request: ToolRequest, name: str) -> None:
-        """Have the page of a file fetched after the install, unless a stored one lists it."""
-
-        async def look_up() -> None:
-            listed = await self._on_stored_page(request, name)
-            if listed is None or self._is_due_for_recheck(listed.file):
-                for address in await self._pages_listing(request, name):
-                    with contextlib.suppress(ProjectNotFound):
-                        await self._relayed_pages.look_up(request, address)
-                await self._note_unlisted(request, name)
-            await join_with_page(self._pages, name)
-
-        if not self._connections.is_down(request):
-            self._pages.writes.fetch_later((origin(request.url), name), look_up)
-
-    def _is_due_for_recheck(self, file: FileRecord) -> bool:
-        """Return whether the page of a file may be too old to show a quarantine."""
-        # The guard rechecks upstream's pages. Those of other indexes may need the tool's login.
-        confirmed_at = self._catalog.for_index(file.index_url).confirmed_at(file.project)
-        return file.index_url != OWN_INDEX and confirmed_at < time.time() - RECHECK_AGE
-
-    async def _note_unlisted(self, request: ToolRequest, name: str) -> FileRecord | None:
-        """Note a file as deleted if its page, which was just fetched, lacks it."""
-        if self._connections.is_down(request) or not is_sha256(request.context.sha256):
-            return None
-        pages, may_share = await self._pages_listing(request, name), self._may_share(request)
-        # With several indexes on the host, nothing says which of them has had the file. A query may
-        # be a login.
-        if len(pages) != 1 or "?" in request.url:
-            return None
-        # A full disk must not fail the download.
-        with contextlib.suppress(DpipError):
-            return await self._relayed_pages.note_unlisted(request, pages[0], may_share=may_share)
-        return None
-
-    async def _serve_by_hash(
-        self, request: ToolRequest, name: str, sha256: str, deleted: FileRecord | None = None
-    ) -> Response:
-        """Return the file with a hash. Its URL is asked only if nobody else has it."""
-        # A file that upstream has deleted is still upstream's, so peers are asked for it.
-        file = deleted or self._record(request, name, sha256)
-        if self._catalog.indexes(name):
-            # The stored page of another index may have put the file in quarantine.
-            await self._rules.check_filename(request.archive_name)
-        # What upstream says about a file, such as that it is deleted, is with the node's own index.
-        is_upstreams = bool(self._defaults.roots_with_files_at(request.location))
-        try:
-            return await self._serve_file(request, file, judged_as_own=is_upstreams)
-        except UpstreamInvalid as error:
-            # The URL has another file than the command expects. The tool says so best.
-            raise NotForPackages(error.message) from None
-
-    # Files on pages
+    # 1. Which hash? That on a page
 
     async def _find_on_page(self, request: ToolRequest, name: str) -> _Listed | None:
         """Return the file at the URL of a request and how to use it, after fetching its page."""
@@ -306,135 +255,11 @@ class RelayedFiles:
                 break
         return listed
 
-    def _is_answerable_from_store(
-        self, request: ToolRequest, file: FileRecord, decision: FileDecision
-    ) -> bool:
-        """Return whether a request for a file can be answered without asking anybody."""
-        catalog = self._catalog.for_index(file.index_url)
-        if request.filename.endswith(METADATA_SUFFIX) and catalog.metadata(file.key) is not None:
-            return True
-        return decision is FileDecision.USE and catalog.is_stored(file.sha256)
-
-    def _has_other_login(self, request: ToolRequest, file: FileRecord) -> bool:
-        """Return whether a tool may get a file of the node's own index that the node would not."""
-        if file.index_url != OWN_INDEX:
-            return False
-        upstream = self._index.upstream
-        is_at_upstream = origin(request.url) == origin(upstream.root)
-        is_the_nodes = is_at_upstream and upstream.identity() == request.identity(upstream.root)
-        # A page may sign its links only for those who have logged in.
-        has_signature = request.url.partition("?")[2] not in {"", file.url.partition("?")[2]}
-        has_password = request.has_login and not is_the_nodes
-        return has_password or has_signature or self._connections.has_session(request)
-
     def _needs_page_with_login(self, request: ToolRequest, file: FileRecord) -> bool:
         """Return whether to fetch the tool's own page, under which a file is kept for the owner."""
         if not self._has_other_login(request, file) or self._connections.is_down(request):
             return False
         return not self._catalog.is_stored(file.sha256)
-
-    def _may_offer_metadata(self, request: ToolRequest, file: FileRecord) -> bool:
-        """Return whether a page may have offered a metadata file: the index's, or the node's."""
-        if file.sidecar or self._has_own_pages(file) or self._connections.is_down(request):
-            return True
-        # Pages offer this during an outage, which may not have shown yet on the host of files.
-        return self._catalog.for_index(file.index_url).metadata(file.key) is not None
-
-    def _has_own_pages(self, file: FileRecord) -> bool:
-        """Return whether tools may get the node's pages for a file, which offer all metadata."""
-        hosts = self._defaults
-        return file.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
-
-    async def _serve_listed(
-        self, request: ToolRequest, listed: _Listed, *, command_has_hash: bool
-    ) -> Response:
-        """Return a file on a page. The host has to confirm it unless the hash can be believed."""
-        found, decision = listed
-        is_metadata = request.filename.endswith(METADATA_SUFFIX)
-        if is_metadata and not self._may_offer_metadata(request, found):
-            raise NotForPackages("the index offers no metadata file")
-        if is_metadata or command_has_hash or decision is FileDecision.USE:
-            return await self._serve_file(request, found)
-        if decision is not FileDecision.REVALIDATE:
-            # A stored file with this hash proves nothing about this host, which must send it.
-            return await self._serve_file(request, found, download=True)
-        # The page has no hash, so the host may have replaced the file since it was stored.
-        try:
-            return await self._serve_file(request, self._as_listed(found), download=True)
-        except _HostFailed as error:
-            # A refused login is an UpstreamUnavailable too, but the tool must hear of it.
-            is_refused = isinstance(error.cause, AccessDenied)
-            if is_refused or not isinstance(error.cause, UpstreamUnavailable):
-                raise
-        # In an outage, the stored copy is better than none.
-        return await self._serve_file(request, found)
-
-    async def _serve_file(
-        self,
-        request: ToolRequest,
-        file: FileRecord,
-        *,
-        download: bool = False,
-        judged_as_own: bool = False,
-    ) -> Response:
-        url, catalog = file.index_url, self._catalog.for_index(file.index_url)
-        if url not in self._files:
-            self._files[url] = self._files[OWN_INDEX].for_index(catalog)
-        # Others can read the node's own index, so it must not get what needs the tool's login.
-        as_node = self._has_other_login(request, file)
-        # During an outage, pages offer metadata that the index does not. That is read from wheels.
-        may_be_from_host = file.sidecar or not self._connections.is_down(request)
-        asks_host = may_be_from_host and not request.wants_stored
-        files = self._files[url].for_file(
-            self._for_download(request, file, must_ask_host=download),
-            self._index.files if as_node else self._connections.files(request),
-            download=download,
-            relays_metadata=asks_host and not self._has_own_pages(file),
-        )
-        # The tool has the link and the login itself, so neither is renewed for it.
-        server = FileServer(
-            pages=self._pages.source_for(url),
-            files=files,
-            offline=self._offline,
-            stored_metadata=catalog.metadata,
-            renews_links=False,
-        )
-        guarded = self._rules.guard_files(OWN_INDEX if judged_as_own else url, server.answer)
-        serve = counting_hits(guarded, self._traffic)
-        http = request.http
-        try:
-            return await serve(http, RequestedFile.of(http, file.key, request.filename))
-        except (FileNotFound, UpstreamUnavailable, ForbiddenAddress) as error:
-            # Usually the proxy then asks the host, so that the tool gets the real error. It must
-            # not do so offline.
-            is_final = self._offline or (isinstance(error, NotStored) and not download)
-            raise (KnownFileFailed(error) if is_final else _HostFailed(error)) from None
-
-    def _may_share(self, request: ToolRequest) -> bool:
-        """Return whether a request is for a host in `public_hosts`, with nothing like a login.
-
-        That is the URL which the tool has named. Where it redirects to does not matter: a release
-        on a public forge is downloaded from a signed URL on another host.
-        """
-        if self._connections.is_logged_in(request) or not request.is_verified:
-            return False
-        return self._defaults.is_public_url(request.url)
-
-    def _record(self, request: ToolRequest, name: str, key: str) -> FileRecord:
-        """Return the record of a file without a page: a shared one if it may, else the owner's."""
-        of_owner = OWNER_URLS if request.is_verified else OWNER_URLS + UNVERIFIED
-        index_url = PUBLIC_URLS if self._may_share(request) else of_owner
-        return record_at(request.url, name, request.archive_name, key, index_url)
-
-    def _for_download(
-        self, request: ToolRequest, file: FileRecord, *, must_ask_host: bool
-    ) -> FileRecord:
-        """Return the record under which a file on a page is downloaded: a shared one if it may."""
-        if file.is_shareable or file.key != file.sha256 or must_ask_host:
-            return file
-        if request.filename.endswith(METADATA_SUFFIX) or not self._may_share(request):
-            return file
-        return file._replace(index_url=PUBLIC_URLS, url=request.url)
 
     async def _on_stored_page(self, request: ToolRequest, name: str) -> _Listed | None:
         """Return the file that a stored page lists at the URL of a request, and how to use it."""
@@ -484,6 +309,15 @@ class RelayedFiles:
                 if decision is not FileDecision.IGNORE:
                     return _Listed(file, decision)
         return None
+
+    def _is_answerable_from_store(
+        self, request: ToolRequest, file: FileRecord, decision: FileDecision
+    ) -> bool:
+        """Return whether a request for a file can be answered without asking anybody."""
+        catalog = self._catalog.for_index(file.index_url)
+        if request.filename.endswith(METADATA_SUFFIX) and catalog.metadata(file.key) is not None:
+            return True
+        return decision is FileDecision.USE and catalog.is_stored(file.sha256)
 
     def _claim(self, file: FileRecord) -> PageClaim:
         catalog = self._catalog.for_index(file.index_url)
@@ -541,6 +375,179 @@ class RelayedFiles:
         project = offered(response.with_files_named(filename).decode(page.name))
         files = to_records(self._catalog.with_known_facts(project), filename)
         return [file for file in files if file.key == file.sha256]
+
+    # 2. Who else may hear of the file?
+
+    def _may_share(self, request: ToolRequest) -> bool:
+        """Return whether a request is for a host in `public_hosts`, with nothing like a login.
+
+        That is the URL which the tool has named. Where it redirects to does not matter: a release
+        on a public forge is downloaded from a signed URL on another host.
+        """
+        if self._connections.is_logged_in(request) or not request.is_verified:
+            return False
+        return self._defaults.is_public_url(request.url)
+
+    def _record(self, request: ToolRequest, name: str, key: str) -> FileRecord:
+        """Return the record of a file without a page: a shared one if it may, else the owner's."""
+        of_owner = OWNER_URLS if request.is_verified else OWNER_URLS + UNVERIFIED
+        index_url = PUBLIC_URLS if self._may_share(request) else of_owner
+        return record_at(request.url, name, request.archive_name, key, index_url)
+
+    def _for_download(
+        self, request: ToolRequest, file: FileRecord, *, must_ask_host: bool
+    ) -> FileRecord:
+        """Return the record under which a file on a page is downloaded: a shared one if it may."""
+        if file.is_shareable or file.key != file.sha256 or must_ask_host:
+            return file
+        if request.filename.endswith(METADATA_SUFFIX) or not self._may_share(request):
+            return file
+        return file._replace(index_url=PUBLIC_URLS, url=request.url)
+
+    def _has_other_login(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether a tool may get a file of the node's own index that the node would not."""
+        if file.index_url != OWN_INDEX:
+            return False
+        upstream = self._index.upstream
+        is_at_upstream = origin(request.url) == origin(upstream.root)
+        is_the_nodes = is_at_upstream and upstream.identity() == request.identity(upstream.root)
+        # A page may sign its links only for those who have logged in.
+        has_signature = request.url.partition("?")[2] not in {"", file.url.partition("?")[2]}
+        has_password = request.has_login and not is_the_nodes
+        return has_password or has_signature or self._connections.has_session(request)
+
+    # 3. Sending it, under the rules
+
+    async def _serve_by_hash(
+        self, request: ToolRequest, name: str, sha256: str, deleted: FileRecord | None = None
+    ) -> Response:
+        """Return the file with a hash. Its URL is asked only if nobody else has it."""
+        # A file that upstream has deleted is still upstream's, so peers are asked for it.
+        file = deleted or self._record(request, name, sha256)
+        if self._catalog.indexes(name):
+            # The stored page of another index may have put the file in quarantine.
+            await self._rules.check_filename(request.archive_name)
+        # What upstream says about a file, such as that it is deleted, is with the node's own index.
+        is_upstreams = bool(self._defaults.roots_with_files_at(request.location))
+        try:
+            return await self._serve_file(request, file, judged_as_own=is_upstreams)
+        except UpstreamInvalid as error:
+            # The URL has another file than the command expects. The tool says so best.
+            raise NotForPackages(error.message) from None
+
+    async def _serve_listed(
+        self, request: ToolRequest, listed: _Listed, *, command_has_hash: bool
+    ) -> Response:
+        """Return a file on a page. The host has to confirm it unless the hash can be believed."""
+        found, decision = listed
+        is_metadata = request.filename.endswith(METADATA_SUFFIX)
+        if is_metadata and not self._may_offer_metadata(request, found):
+            raise NotForPackages("the index offers no metadata file")
+        if is_metadata or command_has_hash or decision is FileDecision.USE:
+            return await self._serve_file(request, found)
+        if decision is not FileDecision.REVALIDATE:
+            # A stored file with this hash proves nothing about this host, which must send it.
+            return await self._serve_file(request, found, download=True)
+        # The page has no hash, so the host may have replaced the file since it was stored.
+        try:
+            return await self._serve_file(request, self._as_listed(found), download=True)
+        except _HostFailed as error:
+            # A refused login is an UpstreamUnavailable too, but the tool must hear of it.
+            is_refused = isinstance(error.cause, AccessDenied)
+            if is_refused or not isinstance(error.cause, UpstreamUnavailable):
+                raise
+        # In an outage, the stored copy is better than none.
+        return await self._serve_file(request, found)
+
+    def _may_offer_metadata(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether a page may have offered a metadata file: the index's, or the node's."""
+        if file.sidecar or self._has_own_pages(file) or self._connections.is_down(request):
+            return True
+        # Pages offer this during an outage, which may not have shown yet on the host of files.
+        return self._catalog.for_index(file.index_url).metadata(file.key) is not None
+
+    def _has_own_pages(self, file: FileRecord) -> bool:
+        """Return whether tools may get the node's pages for a file, which offer all metadata."""
+        hosts = self._defaults
+        return file.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
+
+    async def _serve_file(
+        self,
+        request: ToolRequest,
+        file: FileRecord,
+        *,
+        download: bool = False,
+        judged_as_own: bool = False,
+    ) -> Response:
+        url, catalog = file.index_url, self._catalog.for_index(file.index_url)
+        if url not in self._files:
+            self._files[url] = self._files[OWN_INDEX].for_index(catalog)
+        # Others can read the node's own index, so it must not get what needs the tool's login.
+        as_node = self._has_other_login(request, file)
+        # During an outage, pages offer metadata that the index does not. That is read from wheels.
+        may_be_from_host = file.sidecar or not self._connections.is_down(request)
+        asks_host = may_be_from_host and not request.wants_stored
+        files = self._files[url].for_file(
+            self._for_download(request, file, must_ask_host=download),
+            self._index.files if as_node else self._connections.files(request),
+            download=download,
+            relays_metadata=asks_host and not self._has_own_pages(file),
+        )
+        # The tool has the link and the login itself, so neither is renewed for it.
+        server = FileServer(
+            pages=self._pages.source_for(url),
+            files=files,
+            offline=self._offline,
+            stored_metadata=catalog.metadata,
+            renews_links=False,
+        )
+        guarded = self._rules.guard_files(OWN_INDEX if judged_as_own else url, server.answer)
+        serve = counting_hits(guarded, self._traffic)
+        http = request.http
+        try:
+            return await serve(http, RequestedFile.of(http, file.key, request.filename))
+        except (FileNotFound, UpstreamUnavailable, ForbiddenAddress) as error:
+            # Usually the proxy then asks the host, so that the tool gets the real error. It must
+            # not do so offline.
+            is_final = self._offline or (isinstance(error, NotStored) and not download)
+            raise (KnownFileFailed(error) if is_final else _HostFailed(error)) from None
+
+    # Afterwards: the page of a file that was found without it
+
+    def _look_up_later(self, request: ToolRequest, name: str) -> None:
+        """Have the page of a file fetched after the install, unless a stored one lists it."""
+
+        async def look_up() -> None:
+            listed = await self._on_stored_page(request, name)
+            if listed is None or self._is_due_for_recheck(listed.file):
+                for address in await self._pages_listing(request, name):
+                    with contextlib.suppress(ProjectNotFound):
+                        await self._relayed_pages.look_up(request, address)
+                await self._note_unlisted(request, name)
+            await join_with_page(self._pages, name)
+
+        if not self._connections.is_down(request):
+            self._pages.writes.fetch_later((origin(request.url), name), look_up)
+
+    def _is_due_for_recheck(self, file: FileRecord) -> bool:
+        """Return whether the page of a file may be too old to show a quarantine."""
+        # The guard rechecks upstream's pages. Those of other indexes may need the tool's login.
+        confirmed_at = self._catalog.for_index(file.index_url).confirmed_at(file.project)
+        return file.index_url != OWN_INDEX and confirmed_at < time.time() - RECHECK_AGE
+
+    async def _note_unlisted(self, request: ToolRequest, name: str) -> FileRecord | None:
+        """Note a file as deleted if its page, which was just fetched, lacks it."""
+        if self._connections.is_down(request) or not is_sha256(request.context.sha256):
+            return None
+        pages, may_share = await self._pages_listing(request, name), self._may_share(request)
+        # With several indexes on the host, nothing says which of them has had the file. A query may
+        # be a login.
+        if len(pages) != 1 or "?" in request.url:
+            return None
+        # A full disk must not fail the download.
+        with contextlib.suppress(DpipError):
+            return await self._relayed_pages.note_unlisted(request, pages[0], may_share=may_share)
+        return None
 
 
 def _without_query(url: str) -> str:
