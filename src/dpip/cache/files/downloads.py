@@ -314,20 +314,12 @@ class Downloader:
     ) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
         part, sha256 = self._part(record), found.sha256
-        if record.is_known_by_digest and not record.matches(sha256, found.blake2b):
-            raise UpstreamInvalid(
-                f"{record.filename}: hash mismatch: its BLAKE2b differs from the one in its URL;"
-                " the file was not stored",
-                retry_after=0,
-                fault="wrong-hash",
-            )
-        if record.sha256 is not None and sha256 != record.sha256:
-            raise UpstreamInvalid(
-                f"{record.filename}: hash mismatch: expected SHA-256 {record.sha256}, got"
-                f" {sha256}; the file was not stored",
-                retry_after=0,
-                fault="wrong-hash",
-            )
+        if record.is_verifiable and not record.matches(sha256, found.blake2b):
+            detail = f"expected SHA-256 {record.sha256}, got {sha256}"
+            if record.is_known_by_digest:
+                detail = "its BLAKE2b differs from the one in its URL"
+            message = f"{record.filename}: hash mismatch: {detail}; the file was not stored"
+            raise UpstreamInvalid(message, retry_after=0, fault="wrong-hash")
         # Without a hash, the first download decides what everybody gets from now on. So at least
         # the archive's own checksums must hold.
         if not record.is_verifiable and not await asyncio.to_thread(is_sound, part):
