@@ -28,6 +28,7 @@ from dpip.resolver.search.facts import (
     ProjectPage,
     UnavailableFact,
 )
+from dpip.settings import MAX_PAGE_SIZE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
@@ -40,7 +41,6 @@ if TYPE_CHECKING:
 
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
-MAX_LINK_PAGE = 256 * 2**20
 MAX_TRANSFERS = 8
 ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
@@ -115,7 +115,7 @@ class PrefetchClient:
         """Let the node store a page of --find-links, if it can."""
         self._proxy.add_link_pages([url])
         with suppress(DpipError):
-            get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_LINK_PAGE)
+            get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
         self.wait_for_pages()
 
     def wait_for_pages(self) -> None:

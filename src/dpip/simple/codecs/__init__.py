@@ -26,13 +26,7 @@ if TYPE_CHECKING:
         encode_json_page,
     )
     from dpip.simple.codecs.project_list import HtmlListReader
-    from dpip.simple.codecs.rendering import (
-        RenderedPage,
-        file_key,
-        file_keys,
-        render,
-        served_urls,
-    )
+    from dpip.simple.codecs.rendering import RenderedPage, file_key, file_keys, render, served_urls
     from dpip.simple.codecs.urls import join_url
 else:
 

@@ -120,10 +120,9 @@ class Catalog:
 
     def indexes_with_files(self, name: str | None = None) -> list[str]:
         """Return `indexes`, and those without pages that have any file, or any of a project."""
-        query = "SELECT 1 FROM files WHERE index_url=? AND project=coalesce(?, project) LIMIT 1"
-        if name is not None:
-            query = f"SELECT 1 FROM files {OF_PROJECT} LIMIT 1"
-        return self.indexes(name) + [url for url in BY_URL if self._one(query, url, name)]
+        where, project = ("WHERE index_url=?", ()) if name is None else (OF_PROJECT, (name,))
+        query = f"SELECT 1 FROM files {where} LIMIT 1"
+        return self.indexes(name) + [url for url in BY_URL if self._one(query, url, *project)]
 
     # Pages
 
