@@ -92,7 +92,7 @@ class DefaultIndexes:
 
     def roots_with_files_at(self, location: str) -> list[str]:
         """Return those of the `roots` whose files may be at a location."""
-        if self.is_public(location):
+        if self.is_at_public_index(location):
             return self.roots[1:]
         host = location.partition("/")[0]
         return self.roots[:1] if any(each.endswith(f"//{host}") for each in self._own) else []
@@ -101,7 +101,7 @@ class DefaultIndexes:
         """Return whether a location is in the JSON API of an index that the node has as its own."""
         if not JSON_API.fullmatch(location):
             return False
-        if self.is_public(location):
+        if self.is_at_public_index(location):
             return len(set(self.roots)) == 1 or self.replaces(self.roots[-1])
         parent = unquote(location_of(self.roots[0])).rstrip("/").rpartition("/")[0]
         return location.startswith(f"{parent}/pypi/")
@@ -132,7 +132,7 @@ class DefaultIndexes:
         found = _PAGE.fullmatch(location)
         return found and found[1]
 
-    def is_public(self, location: str) -> bool:
+    def is_at_public_index(self, location: str) -> bool:
         """Return whether a location is on a host of the public index."""
         public, host = self.public, location.partition("/")[0]
         return public is not None and host in {urlsplit(public.url).netloc, public.files}

@@ -197,7 +197,7 @@ class RelayedFiles:
         return sha256
 
     def _is_private_at_public_index(self, request: ToolRequest, name: str) -> bool:
-        return self._index.is_private(name) and self._defaults.is_public(request.location)
+        return self._index.is_private(name) and self._defaults.is_at_public_index(request.location)
 
     async def _key_in_url(self, request: ToolRequest, name: str) -> str | None:
         """Return the key that the digest in a request's URL gives, unless a page is to be used."""

@@ -164,7 +164,7 @@ class HostLinks:
         return {
             filename: url
             for filename, url in urls.items()
-            if not may_hold_token(url, index) or self._defaults.is_public(location_of(url))
+            if not may_hold_token(url, index) or self._defaults.is_at_public_index(location_of(url))
         }
 
 

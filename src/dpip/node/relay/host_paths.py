@@ -210,7 +210,7 @@ class HostPaths:
             return same[0]
         is_name_enough = (
             # A lock file has the public URL, and upstream is a mirror with URLs of its own.
-            self._defaults.is_public(location)
+            self._defaults.is_at_public_index(location)
             # Without a proxy, as for plain uv, the request cannot be left to the host.
             or not _may_ask_host(request, stand_in)
             # A private name has one source, whichever host the link names.

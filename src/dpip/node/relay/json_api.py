@@ -52,7 +52,7 @@ class RelayedJson:
     async def answer(self, request: ToolRequest, name: str) -> Response:
         """Answer a request about a project. Raises NotForPackages to leave it to the host."""
         hosts = self._defaults
-        is_public = hosts.is_public(request.location)
+        is_public = hosts.is_at_public_index(request.location)
         is_own = hosts.is_json_api(request.location)
         may_answer = is_own and locks_all_files(request.http)
         if self._index.is_private(name) and (is_own or is_public):

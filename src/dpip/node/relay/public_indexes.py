@@ -105,7 +105,7 @@ class PublicIndexes:
             return None
         if sha256 := http.query_params.get("sha256"):
             return await self._by_hash(http, sha256)
-        is_of_public_index = self._defaults.is_public(location)
+        is_of_public_index = self._defaults.is_at_public_index(location)
         if is_of_public_index or (request := await self._request(http)) is None:
             return None
         if (name := project_from_filename(request.archive_name)) is not None:

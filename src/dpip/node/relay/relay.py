@@ -173,7 +173,7 @@ class Relay:
         """Say how a tool may keep a file of which only its command has said that the URL has it."""
         context = request.context
         # The public index never replaces a file.
-        if context.is_direct and not self._defaults.is_public(request.location):
+        if context.is_direct and not self._defaults.is_at_public_index(request.location):
             await self._files.direct_urls.limit_caching(request, response)
         elif context.sha256 and not context.read_from:
             response.headers["cache-control"] = "no-cache"
@@ -243,7 +243,9 @@ class Relay:
         if name is not None and self._is_own_file(request, name):
             return await self._own_file(request)
         # The files of the public index are judged by their pages, however a command names them.
-        if request.context.is_direct and not (name and self._defaults.is_public(request.location)):
+        if request.context.is_direct and not (
+            name and self._defaults.is_at_public_index(request.location)
+        ):
             return await self._files.answer_direct(request, name or "")
         if name is not None:
             return await self._files.answer(request, name)
