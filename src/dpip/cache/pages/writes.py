@@ -4,8 +4,8 @@ A tool does not wait for such a page to be stored, but later requests about that
 
 An install from a lock file requests no pages. The node fetches them all the same: they show a
 quarantine, and other tools need them offline. That takes longer than the whole install, so it waits
-until tools pause (`fetch_later`). Some files cannot be found without their page, such as those of an
-upstream that is not in `public_hosts`. Then the page is fetched first, and only its storing is
+until tools pause (`fetch_later`). Some files cannot be found without their page, such as those of
+an upstream that is not in `public_hosts`. Then the page is fetched first, and only its storing is
 postponed (`add`). A kill meanwhile loses only pages that no tool has asked for.
 """
 

@@ -4,8 +4,8 @@ The catalog keeps them under two indexes that have no pages. `PUBLIC_URLS` has t
 anybody could have downloaded: they come from peers, and are offered to them. `OWNER_URLS` has all
 others, which are for the owner of the home alone.
 
-`record_at` makes the record of such a file. For a tool behind the proxy, `files.py` chooses which of
-the two indexes gets it.
+`record_at` makes the record of such a file. For a tool behind the proxy, `files.py` chooses which
+of the two indexes gets it.
 
 The hash is a SHA-256 that a command gives, or the digest in a URL of the public index. `DigestUrls`
 decides when that digest is enough, both for the relay (`files.py`) and for tools that ask the node
