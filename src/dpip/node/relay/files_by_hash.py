@@ -4,9 +4,13 @@ The catalog keeps them under two indexes that have no pages. `PUBLIC_URLS` has t
 anybody could have downloaded: they come from peers, and are offered to them. `OWNER_URLS` has all
 others, which are for the owner of the home alone.
 
+`record_at` makes the record of such a file. For a tool behind the proxy, `files.py` chooses which
+of the two indexes gets it.
+
 The hash is a SHA-256 that a command gives, or the digest in a URL of the public index. `DigestUrls`
 decides when that digest is enough, both for the relay (`files.py`) and for tools that ask the node
-without a proxy (`PublicIndexFiles`).
+without a proxy (`PublicIndexFiles`). That class is for the one public index, pip's default. The
+other hosts in the setting `public_hosts` are answered by `public_indexes.py`.
 """
 
 from __future__ import annotations
@@ -27,9 +31,7 @@ from dpip.simple.server import FileServer, RequestedFile
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import (
     OWN_INDEX,
-    OWNER_URLS,
     PUBLIC_URLS,
-    UNVERIFIED,
     FileRecord,
 )
 from dpip.store.catalog.url_contents import storable_url, url_digest
@@ -42,42 +44,22 @@ if TYPE_CHECKING:
     from dpip.cache.files.traffic import Traffic
     from dpip.node.index import Index
     from dpip.node.pages import Pages
-    from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.default_indexes import DefaultIndexes
-    from dpip.node.relay.tool_request import ToolRequest
     from dpip.node.rules import ReleaseRules
     from dpip.store.stores import Stores
 
 
-class FilesByHash:
-    """Decides who may have the file that a tool requests."""
+def record_at(
+    url: str, name: str, filename: str, key: str, index_url: str = PUBLIC_URLS
+) -> FileRecord:
+    """Return the record of a project's file that is found without a page.
 
-    def __init__(self, defaults: DefaultIndexes, connections: ToolConnections) -> None:
-        self._defaults = defaults
-        self._connections = connections
-
-    def is_public(self, request: ToolRequest) -> bool:
-        """Return whether a request is for a listed host, and has nothing that may be a login.
-
-        That is the URL which the tool has named. Where it redirects to does not matter: a release
-        on a public forge is downloaded from a signed URL on another host.
-        """
-        if self._connections.is_logged_in(request) or not request.is_verified:
-            return False
-        return self._defaults.is_public_url(request.url)
-
-    def record(self, request: ToolRequest, name: str, key: str) -> FileRecord:
-        """Return the record of the file at the URL of a request.
-
-        `key` is its SHA-256, the key of its `DigestPath`, or empty if no hash is known.
-        """
-        # The query may be a token, so it is never stored. The download uses the tool's own URL.
-        url = storable_url(request.url)
-        if self.is_public(request):
-            index_url = PUBLIC_URLS
-        else:
-            index_url = OWNER_URLS if request.is_verified else OWNER_URLS + UNVERIFIED
-        return _record(key or f"url-{url_digest(url)}", request.archive_name, name, url, index_url)
+    `key` is its SHA-256, the key of its `DigestPath`, or empty if no hash is known.
+    """
+    # The query may be a token, so it is never stored. The download uses the tool's own URL.
+    url, sha256 = storable_url(url), key if is_sha256(key) else None
+    key = key or f"url-{url_digest(url)}"
+    return FileRecord(key, filename, name, url, sha256, index_url=index_url)
 
 
 class DigestUrls:
@@ -158,7 +140,7 @@ class PublicIndexFiles:
             return None
         resources(http).enter_context(self._pages.writes.answering())
         self._pages.writes.fetch_later((OWN_INDEX, name), partial(self._look_up, name, filename))
-        files = self._files.for_file(_record(key, filename, name, url), self._index.files)
+        files = self._files.for_file(record_at(url, name, filename, key), self._index.files)
         server = FileServer(pages=self._pages, files=files, renews_links=False)
         serve = counting_hits(self._rules.guard_files(OWN_INDEX, server.answer), self._traffic)
         try:
@@ -184,7 +166,3 @@ async def join_with_page(pages: Pages, name: str) -> None:
     await pages.writes.finish(name)
     written = await asyncio.to_thread(pages.upstream.catalog.add_rows_for_stored, name)
     await asyncio.wrap_future(written)
-
-
-def _record(key: str, filename: str, name: str, url: str, index: str = PUBLIC_URLS) -> FileRecord:
-    return FileRecord(key, filename, name, url, key if is_sha256(key) else None, index_url=index)
