@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
@@ -103,3 +104,23 @@ def test_pages_of_links_have_no_secrets() -> None:
     found = NamedFiles()
     found.add_link_pages(["https://me:pass@a.example:443/x", "https://b.example/?key", "./a", URL])
     assert (found.link_pages, found.get(URL)) == (("https://a.example/x",), UNHASHED)
+
+
+HOSTILE = {
+    "URLs without hashes": ("uv sync", "uv.lock", "[[packages]]\n", 'url = "http://a"\n'),
+    "sources of one package": ("uv sync", "uv.lock", "", 'source = { url = "http://a" }\n'),
+    "URLs in a URL": ("uv sync", "pyproject.toml", "", "http://"),
+    "URLs in one line": ("pip install -r a.txt", "a.txt", "", "http://a/b.zip --hash "),
+    "blocks without an end": ("uv run a.py", "a.py", "", "# /// script\n"),
+    "empty lines": ("uv run a.py", "a.py", "# /// script", "\n"),
+}
+
+
+@pytest.mark.parametrize("name", HOSTILE)
+def test_a_hostile_text_is_read_in_linear_time(name: str, tmp_path: Path) -> None:
+    command, filename, start, repeated = HOSTILE[name]
+    (tmp_path / "pyproject.toml").touch()
+    (tmp_path / filename).write_text(start + repeated * 30_000)
+    began = time.process_time()
+    named_files(command.split(), tmp_path, {})
+    assert time.process_time() - began < 2

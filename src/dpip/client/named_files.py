@@ -8,6 +8,9 @@ they are requirements themselves, and no index speaks for them (`node/relay/dire
 The texts are searched, not parsed: this runs before every install, and a lock file may have
 megabytes. So each pattern for those begins with a literal. A file that is missed is merely found
 by its page, or left to its host.
+
+The texts may be a stranger's. A pattern that reads far ahead therefore matches even if it finds
+nothing there, with an empty group: otherwise it would read the same text again from the next start.
 """
 
 from __future__ import annotations
@@ -35,7 +38,8 @@ _HASH = r"([0-9a-f]{64})"
 _IN_LOCK = re.compile(rf'url = {_QUOTED},\s*hash = "sha256:{_HASH}"')
 """An entry of uv.lock, or of pdm.lock with static URLs."""
 _IN_PYLOCK = re.compile(
-    rf'url = {_QUOTED}[^{{}}\[]*+(?:\{{|\[packages\.\w+\.hashes\])[^{{}}\[]*?sha256 = "{_HASH}"'
+    rf"url = {_QUOTED}[^{{}}\[]*+"
+    rf'(?:(?:\{{|\[packages\.\w+\.hashes\])[^{{}}\[]*?sha256 = "{_HASH}")?'
 )
 """uv writes the hashes of a file into an inline table, pip into one of their own."""
 _DIRECT_IN_LOCK = (
@@ -48,13 +52,17 @@ _DIRECT_IN_PDM_LOCK = re.compile(rf"\nurl = {_QUOTED}")
 _DIRECT_IN_PIPFILE_LOCK = re.compile(rf'"file": {_QUOTED}([^{{}}]*)')
 
 _ARCHIVE = r"\.(?:whl|zip|tar|tar\.gz|tgz|tar\.bz2|tar\.xz)"
-_ARCHIVE_URL = re.compile(rf"""https?://[^\s"'#?;]+{_ARCHIVE}(?:[?#][^\s"']*)?(?![\w./-])""")
+_PLAIN_URL = r"""https?://[^\s"'#?;]+"""
+_ARCHIVE_URL = re.compile(rf"""{_PLAIN_URL}{_ARCHIVE}(?:[?#][^\s"']*)?(?![\w./-])""")
+_ARCHIVE_IN_TEXT = re.compile(f"({_ARCHIVE_URL.pattern})|{_PLAIN_URL}")
 _AFTER_NAME = re.compile(r"""[\w\]] *@ *(https?://[^\s"']+)""")
 """After a name, any URL is that of an archive: `lamp @ https://forge.example/lamp/tarball/main`."""
 _IN_FRAGMENT = re.compile(r"[#&]sha256=([0-9a-fA-F]{64})")
 _HASH_OPTION = re.compile(r"--hash[= ]+sha256:([0-9a-fA-F]{64})")
 _VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
-_SCRIPT_METADATA = re.compile(r"^# /// script\s*$(.*?)^# ///\s*$", re.MULTILINE | re.DOTALL)
+_SCRIPT_METADATA = re.compile(
+    r"^# /// script[ \t\r]*$(?:(.*?)^# ///[ \t\r]*$|.*)", re.MULTILINE | re.DOTALL
+)
 _RENEWS_LOCK = frozenset(
     {"lock", "update", "-U", "-P", "--upgrade", "--upgrade-package"}
     | {"--refresh", "--refresh-package"}
@@ -193,31 +201,32 @@ def _texts(paths: Iterable[Path]) -> Iterator[str]:
 
 def _add_lock(found: NamedFiles, text: str) -> None:
     for url, sha256 in (_IN_PYLOCK if "[[packages]]" in text else _IN_LOCK).findall(text):
-        found.add(url, sha256)
+        if sha256:
+            found.add(url, sha256)
     is_of_pdm = "\ncontent_hash = " in text
     for pattern in (_DIRECT_IN_PDM_LOCK,) if is_of_pdm else _DIRECT_IN_LOCK:
-        for direct in pattern.finditer(text):
-            start = text.rfind("[[package", 0, direct.start())
-            end = text.find("[[package", direct.end())
-            package = text[max(start, 0) : end if end > 0 else None]
-            found.add_direct(direct[1], _only(hashes_in(package)))
+        for package in text.split("[[package") if pattern.search(text) else ():
+            if urls := pattern.findall(package):
+                _add_direct(found, urls, hashes_in(package))
     for url, fields in _DIRECT_IN_PIPFILE_LOCK.findall(text):
-        found.add_direct(url, _only(hashes_in(fields)))
+        _add_direct(found, [url], hashes_in(fields))
 
 
 def _add_requirements(found: NamedFiles, text: str, environ: Mapping[str, str]) -> None:
     for written in text.replace("\\\n", " ").splitlines() if "://" in text else ():
         line = _VARIABLE.sub(lambda name: environ.get(name[1], name[0]), written)
-        for url in _urls_in(line):
-            found.add_direct(url, _only(set(_HASH_OPTION.findall(line))))
+        _add_direct(found, _urls_in(line), set(_HASH_OPTION.findall(line)))
 
 
-def _only(hashes: set[str]) -> str:
-    """Return the one hash of a file. If several are allowed, only its host knows which it has."""
-    return next(iter(hashes)) if len(hashes) == 1 else ""
+def _add_direct(found: NamedFiles, urls: Iterable[str], hashes: set[str]) -> None:
+    # If several hashes are allowed, only the host of a file knows which it has.
+    sha256 = next(iter(hashes)) if len(hashes) == 1 else ""
+    for url in urls:
+        found.add_direct(url, sha256)
 
 
 def _urls_in(text: str) -> list[str]:
     """Return the URLs of the archives in a text, with their fragments."""
     # uv allows the semicolon of a marker directly after a URL.
-    return [url.rstrip(";") for url in (*_ARCHIVE_URL.findall(text), *_AFTER_NAME.findall(text))]
+    urls = *_ARCHIVE_IN_TEXT.findall(text), *_AFTER_NAME.findall(text)
+    return [url.rstrip(";") for url in urls if url]
