@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import sqlite3
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass, replace
@@ -36,13 +37,15 @@ class World:
     def node(self, *flags: str, name: str = "a", **more: str) -> AbstractContextManager[LocalNode]:
         return node(self.folder / name, *flags, port=0, **self.index.variables, **more)
 
-    def get(self, running: LocalNode, file: Archive, way: str = "plain") -> tuple[int, bytes]:
-        """Request a file as plain uv does, or as the proxy of a command that has no hash for it."""
+    def get(
+        self, running: LocalNode, file: Archive, way: str = "plain", sha256: str = ""
+    ) -> tuple[int, bytes]:
+        """Request a file as plain uv does, or as the proxy of a command, which may give a hash."""
         headers = {}
         if way == "relay":
             bundle = self.index.variables["SSL_CERT_FILE"]
             connection = ConnectionSettings(https_proxy=self.index.origin, certificates=(bundle,))
-            headers[RELAY] = json.dumps(RelayContext("https", connection))
+            headers[RELAY] = json.dumps(RelayContext("https", connection, sha256=sha256))
             headers["Authorization"] = f"Bearer {Owner(running.home).token()}"
         path = self.index._file_url(file).replace("https://", "/upstream/")
         with closing(http.client.HTTPConnection(running.url.removeprefix("http://"))) as client:
@@ -170,6 +173,38 @@ def test_a_peer_has_the_file_by_its_digest_and_only_under_its_name(world: World)
         with world.node("--first-contact", f"{first.url}/koi-net", name="b") as second:
             until(lambda: world.get(second, LAMP) == (200, LAMP.content))
             assert world.get(second, replace(LAMP, filename="lamp-2.0-py3-none-any.whl"))[0] == 404
+
+
+def test_the_digest_refutes_the_hash_in_a_lock_file(world: World) -> None:
+    """The lock file shows the true URL. uv would keep the forged file under that, too."""
+    forged = wheel("lamp", "1.0", files={"forged.py": b""})
+    world.index.projects["lamp"] = [forged]
+    with world.node() as first:
+        assert world.get(first, forged) == (200, forged.content)
+        world.index.projects["lamp"] = [LAMP]
+        with world.node("--first-contact", f"{first.url}/koi-net", name="b") as second:
+            until(second.node.features.peers.network.table.usable)
+            assert world.get(second, LAMP, "relay", forged.sha256) != (200, forged.content)
+            assert not second.node.stored.catalog.is_stored(forged.sha256)
+        for _ in ("only the forged one is stored", "both are"):
+            assert world.get(first, LAMP, "relay", forged.sha256) == (200, LAMP.content)
+
+
+def test_a_file_from_elsewhere_is_shown_to_have_the_digest(world: World) -> None:
+    with world.node() as running:
+        assert world.get(running, LAMP) == (200, LAMP.content)
+        with closing(sqlite3.connect(running.home / "cache.db")) as catalog, catalog:
+            catalog.execute("DELETE FROM marks WHERE key LIKE 'blake2b-%'")
+        assert world.get(running, LAMP, "relay", LAMP.sha256) == (200, LAMP.content)
+    assert world.asked().count("file") == 1
+
+
+def test_made_up_files_leave_nothing_behind(world: World) -> None:
+    with world.node() as running:
+        for number in range(3):
+            assert world.get(running, wheel(f"lamp{number}", "1.0"))[0] == 404
+        assert not running.node.core.pages.writes._fetches
+        assert not list((running.home / "archives/arriving").iterdir())
 
 
 def test_the_team_has_the_file_by_its_digest(world: World) -> None:

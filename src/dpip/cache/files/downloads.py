@@ -314,7 +314,9 @@ class Downloader:
     ) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
         part, sha256 = self._part(record), found.sha256
-        if record.is_known_by_digest and not record.matches(sha256, found.blake2b):
+        # Without a page, the SHA-256 is only a caller's word, and a peer may have such a file.
+        path = record.digest_path
+        if path is not None and record.index_url in BY_URL and path.blake2b != found.blake2b:
             raise UpstreamInvalid(
                 f"{record.filename}: hash mismatch: its BLAKE2b differs from the one in its URL;"
                 " the file was not stored",
@@ -344,7 +346,7 @@ class Downloader:
                 fault="wrong-hash",
             )
         self._invalid.pop(_download_id(record), None)
-        if (path := record.digest_path) is not None and path.blake2b == found.blake2b:
+        if path is not None and path.blake2b == found.blake2b:
             # Rules about a SHA-256 need this before a client gets the last byte.
             await asyncio.wrap_future(self._catalog.set_mark(path.key, sha256))
         # Before the file is in the store, where anybody could request it by its hash.

@@ -56,6 +56,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
     WholeFile,
 )
+from dpip.store.catalog.digest_paths import DigestPath, new_blake2b
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.content_store import StoreDamaged
 
@@ -157,6 +158,30 @@ class Files:
             return None
         self._on_use(found.sha256)
         return self._edition(key, found)
+
+    async def is_other_than(self, sha256: str, path: DigestPath) -> bool:
+        """Return whether a file is stored, and is not shown to have the digest in a URL."""
+
+        def digest() -> str | None:
+            found = self._archives.find(sha256) or self._rebuild_archive(sha256)
+            if found is None:
+                return None
+            hasher = new_blake2b()
+            with found.open() as file:
+                while data := file.read(2**20):
+                    hasher.update(data)
+            return hasher.hexdigest()
+
+        if not (self._catalog.is_stored(sha256) or self._archives.find(sha256, path.filename)):
+            return False
+        try:
+            blake2b = await asyncio.to_thread(digest)
+        except (OSError, DpipError):
+            return True
+        if blake2b == path.blake2b:
+            with contextlib.suppress(DiskFull, HomeNotWritable):
+                await asyncio.wrap_future(self._catalog.set_mark(path.key, sha256))
+        return blake2b not in {None, path.blake2b}
 
     def _edition(self, key: str, found: StoredArchive) -> WholeFile:
         return WholeFile(found, self._downloader.editions.get(key))

@@ -45,6 +45,7 @@ from dpip.simple.repository import (
 )
 from dpip.simple.server import METADATA_SUFFIX, FileServer, RequestedFile, naming_outage
 from dpip.store.catalog.deletions import deleted_files
+from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS, UNVERIFIED, to_records
 from dpip.store.catalog.page_values import offered
 
@@ -109,6 +110,9 @@ class RelayedFiles:
     async def answer(self, request: ToolRequest, name: str) -> Response:
         """Return a file of a project. Raises NotForPackages to leave it to the host."""
         sha256 = self._hash_of_command(request, name)
+        if sha256 and await self._is_refuted(request, sha256):
+            # The tool gets the true file, and reports the difference as it would without dpip.
+            sha256 = ""
         if sha256 and not self._needs_page(request, name, sha256):
             self._look_up_later(request, name)
             return await self._serve_by_hash(request, name, sha256)
@@ -200,6 +204,18 @@ class RelayedFiles:
             # A hash is no permission to ask the public index for a private name.
             return ""
         return sha256
+
+    async def _is_refuted(self, request: ToolRequest, sha256: str) -> bool:
+        """Return whether the digest in a URL of the public index shows that a hash is not its own.
+
+        For a file that is not stored yet, the download checks that (`cache/files/downloads.py`).
+        """
+        path = DigestPath.of(request.url.partition("?")[0])
+        if path is None or not self._defaults.is_public(request.location):
+            return False
+        if known := self._catalog.sha256_of(path.key):
+            return known != sha256
+        return await self._files[OWN_INDEX].is_other_than(sha256, path)
 
     async def _key_in_url(self, request: ToolRequest, name: str) -> str | None:
         """Return the key that the digest in a request's URL gives, unless a page is to be used."""

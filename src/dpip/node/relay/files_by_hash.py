@@ -157,16 +157,18 @@ class PublicIndexFiles:
         if not is_stored and (file.only_stored or self._is_listed(name, filename)):
             return None
         resources(http).enter_context(self._pages.writes.answering())
-        self._pages.writes.fetch_later((OWN_INDEX, name), partial(self._look_up, name, filename))
         files = self._files.for_file(_record(key, filename, name, url), self._index.files)
         server = FileServer(pages=self._pages, files=files, renews_links=False)
         serve = counting_hits(self._rules.guard_files(OWN_INDEX, server.answer), self._traffic)
         try:
-            return await serve(http, file)
+            response = await serve(http, file)
         except (FileNotFound, UpstreamUnavailable):
             # A page may lead to another copy. And if not, the error must be the one that a private
             # name gets, or strangers could tell these from unknown names.
             return None
+        # Only now: strangers can make up names faster than their pages are fetched.
+        self._pages.writes.fetch_later((OWN_INDEX, name), partial(self._look_up, name, filename))
+        return response
 
     async def _look_up(self, name: str, filename: str) -> None:
         """Fetch the page of a file that has been served, unless a stored one lists it."""

@@ -42,6 +42,7 @@ from dpip.simple.names import project_from_filename
 from dpip.simple.page import LOCKED_FILES
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.server import PageResponses, naming_outage, page_request
+from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import UNVERIFIED
 from dpip.store.catalog.url_contents import LINKS, release_name
 
@@ -172,8 +173,9 @@ class Relay:
     async def _for_tools_cache(self, request: ToolRequest, response: Response) -> Response:
         """Say how a tool may keep a file of which only its command has said that the URL has it."""
         context = request.context
-        # The public index never replaces a file.
-        if context.is_direct and not self._defaults.is_public(request.location):
+        # The public index never replaces a file, and the digest in its URL refutes a wrong hash.
+        is_checked = not context.sha256 or DigestPath.of(request.url) is not None
+        if context.is_direct and not (is_checked and self._defaults.is_public(request.location)):
             await self._files.direct_urls.limit_caching(request, response)
         elif context.sha256 and not context.read_from:
             response.headers["cache-control"] = "no-cache"
