@@ -314,10 +314,14 @@ class Downloader:
     ) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
         part, sha256 = self._part(record), found.sha256
-        if record.is_verifiable and not record.matches(sha256, found.blake2b):
+        detail, path = "", record.digest_path
+        # Without a page, the SHA-256 is only a caller's word, and a peer may have such a file. So
+        # the digest in the URL is checked too.
+        if path is not None and record.index_url in BY_URL and path.blake2b != found.blake2b:
+            detail = "its BLAKE2b differs from the one in its URL"
+        elif record.sha256 is not None and sha256 != record.sha256:
             detail = f"expected SHA-256 {record.sha256}, got {sha256}"
-            if record.is_known_by_digest:
-                detail = "its BLAKE2b differs from the one in its URL"
+        if detail:
             message = f"{record.filename}: hash mismatch: {detail}; the file was not stored"
             raise UpstreamInvalid(message, retry_after=0, fault="wrong-hash")
         # Without a hash, the first download decides what everybody gets from now on. So at least
@@ -336,7 +340,7 @@ class Downloader:
                 fault="wrong-hash",
             )
         self._invalid.pop(_download_id(record), None)
-        if (path := record.digest_path) is not None and path.blake2b == found.blake2b:
+        if path is not None and path.blake2b == found.blake2b:
             # Rules about a SHA-256 need this before a client gets the last byte.
             await asyncio.wrap_future(self._catalog.set_mark(path.key, sha256))
         # Before the file is in the store, where anybody could request it by its hash.
