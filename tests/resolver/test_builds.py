@@ -121,7 +121,7 @@ def test_stopping_does_not_wait_until_build_requirements_are_unpacked(
     processes, started, stopped = BuildProcesses(), threading.Event(), threading.Event()
     in_time = []
 
-    def install(*_: str) -> None:
+    def install(*_: object) -> None:
         started.set()
         in_time.append(stopped.wait(PATIENCE / 3))
 

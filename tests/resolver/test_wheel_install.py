@@ -20,7 +20,8 @@ from dpip.resolver.bootstrap.wheel_install import FLAT, BadWheel, destinations, 
 def install(tmp_path: Path, files: dict[str, bytes]) -> Path:
     (tmp_path / "a.whl").write_bytes(wheel("a", "1", files=files).content)
     (tmp_path / "env").mkdir(exist_ok=True)
-    wheel_install.install(str(tmp_path / "a.whl"), str(tmp_path / "env"), sys.executable)
+    scripts = wheel_install.ScriptWriter(sys.executable)
+    wheel_install.install(str(tmp_path / "a.whl"), str(tmp_path / "env"), scripts)
     return tmp_path / "env"
 
 

@@ -60,11 +60,13 @@ def wheel(
     files: dict[str, bytes] | None = None,
     size: int = 0,
     yanked: str | None = None,
+    extras: Sequence[str] = (),
 ) -> Archive:
     """Create a wheel. `size` adds a member with incompressible data."""
     escaped = re.sub(r"[-_.]+", "_", name)
     info = f"{escaped}-{version}.dist-info"
     metadata = _metadata(name, version, requires, requires_python)
+    metadata += "".join(f"Provides-Extra: {extra}\n" for extra in extras).encode()
     members = {f"{escaped}/__init__.py": f"__version__ = {version!r}\n".encode(), **(files or {})}
     if size:
         members[f"{escaped}/data.bin"] = noise(size)
@@ -72,7 +74,9 @@ def wheel(
     members[f"{info}/WHEEL"] = (
         b"Wheel-Version: 1.0\nGenerator: fixture\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
     )
-    record = "".join(f"{path},{_record_hash(data)},{len(data)}\n" for path, data in members.items())
+    # As in any CSV file, a name with a comma is quoted.
+    quoted = {f'"{path}"' if "," in path else path: data for path, data in members.items()}
+    record = "".join(f"{path},{_record_hash(data)},{len(data)}\n" for path, data in quoted.items())
     members[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
     content = zip_bytes(members)
     filename = f"{escaped}-{version}-py3-none-any.whl"

@@ -100,10 +100,10 @@ def _install(archive: str, lock: dict[str, Any], entry: dict[str, Any], environm
     try:
         temporary.mkdir()
         layout, python = _create_environment(tree, system_packages=lock["system_packages"])
-        final_python, scripts = str(environment / python), []
+        writer, scripts = wheel_install.ScriptWriter(str(environment / python)), []
         for wheel, file in zip(sources.fetch_all(files, temporary), files.values()):  # noqa: B905
             try:
-                scripts += wheel_install.install(str(wheel), str(tree), final_python, layout)
+                scripts += wheel_install.install(str(wheel), str(tree), writer, layout)
             except wheel_install.BadWheel as error:
                 raise CannotStart(f"cannot install {file['filename']}: {error}") from None
             wheel.unlink()
@@ -133,7 +133,7 @@ def _create_environment(tree: Path, *, system_packages: bool) -> tuple[wheel_ins
     python = Path(builder.context.env_exe).relative_to(tree)
     if os.name != "nt":
         python = python.with_name("python")
-    headers = "include/site/python{}.{}".format(*sys.version_info)
+    headers = "include/site/python{}.{}/{{name}}".format(*sys.version_info)
     layout = wheel_install.Layout(site.relative_to(tree).as_posix(), python.parent.name, headers)
     return layout, str(python)
 

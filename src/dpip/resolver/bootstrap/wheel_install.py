@@ -1,26 +1,33 @@
-"""Installs wheels, for packed executables and isolated builds.
+"""Installs wheels, for `dpip install`, packed executables and isolated builds.
 
 It follows the specifications "Binary distribution format", "Entry points" and "Recording installed
-projects". A wheel is hostile until `destinations` and `entry_points` have accepted its names; they
-do no I/O, so that `dpip pack` can ask them about other systems.
+projects". Where they leave a choice, the files, their modes and RECORD are those of pip.
+
+A wheel is hostile until `destinations` and `entry_points` have accepted its names; they do no I/O,
+so that `dpip pack` can ask them about other systems.
 """
 
 from __future__ import annotations
 
+import base64
 import configparser
+import contextlib
 import csv
-import functools
+import hashlib
 import io
 import os
+import posixpath
 import re
 import shlex
 import shutil
+import stat
 import sys
 import sysconfig
+import time
 import zipfile
 import zlib
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -31,6 +38,10 @@ MAX_TEXT = 64 * 2**20
 ZIP_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, UnicodeDecodeError)
 """What `zipfile` raises for a damaged or encrypted archive, or an unknown compression."""
 _MAX_SHEBANG = 127
+_PIECE = 2**20
+_SHIPPED_SCRIPT = re.compile(
+    r"[^/]*\.data/scripts/(?:.*/)?(?P<entry_point>.*?)(?i:\.exe|-script\.py|\.pya)?", re.DOTALL
+)
 _DOTTED_NAME = r"[^\W\d]\w*(?:\.[^\W\d]\w*)*"
 REFERENCE = re.compile(rf"({_DOTTED_NAME})\s*(?::\s*({_DOTTED_NAME}))?")
 """`module:function`, or only `module`."""
@@ -50,12 +61,17 @@ class BadWheel(Exception):
     """The archive is not a wheel, or would write where it must not."""
 
 
+class WheelTooLarge(BadWheel):
+    """The files of a wheel do not fit on the disk."""
+
+
 class Layout(NamedTuple):
     """Directories below the target of an installation. Data files go to the target itself."""
 
     site: str = SITE
     scripts: str = "bin"
-    headers: str = "include"
+    headers: str = "include/{name}"
+    """`{name}` stands for the project, as the wheel spells it."""
 
 
 FLAT = Layout()
@@ -77,7 +93,7 @@ def destinations(names: Iterable[str], layout: Layout, *, windows: bool) -> dict
                 "purelib": [layout.site],
                 "platlib": [layout.site],
                 "scripts": [layout.scripts],
-                "headers": [layout.headers, top.partition("-")[0]],
+                "headers": [layout.headers.format(name=top.partition("-")[0])],
                 "data": [],
             }
             if kind not in parents or not rest:
@@ -158,30 +174,97 @@ def script_source(module: str, function: str) -> str:
     )
 
 
-def install(wheel: str, target: str, python: str, layout: Layout = FLAT) -> list[Path]:
-    """Install a wheel into the directory `target`; return the scripts that `python` is to run.
+class ScriptWriter:
+    """Makes scripts that `python` runs. `dpip install` has a subclass that makes pip's."""
 
-    Raises BadWheel before anything is written if a name is not acceptable, and OSError.
+    trusts_modes = False
+    """Whether a script in a wheel is executable only if the wheel says so."""
+
+    def __init__(self, python: str) -> None:
+        self.python = python
+
+    def first_line(self) -> bytes:
+        """Return what replaces `#!python` in a script that a wheel contains."""
+        return self.shebang(self.python)
+
+    def for_entry_point(self, module: str, function: str, *, is_gui: bool) -> bytes:
+        """Return a script. On Windows it is a launcher, the path of Python, and a zip archive."""
+        source = self.source(module, function).encode()
+        if os.name != "nt":
+            return self.shebang(self.python) + source
+        folder, program = os.path.split(self.python)
+        python = os.path.join(folder, program.replace("python", "pythonw") if is_gui else program)
+        bits = "64" if sys.maxsize > 2**32 else "32"
+        arm = "-arm" if sysconfig.get_platform() == "win-arm64" else ""
+        epoch = os.environ.get("SOURCE_DATE_EPOCH")
+        moment = time.gmtime(int(epoch)) if epoch else time.localtime()
+        script = io.BytesIO()
+        with zipfile.ZipFile(script, "w") as archive:
+            archive.writestr(zipfile.ZipInfo("__main__.py", moment[:6]), source)
+        launcher = self.launcher(f"{'w' if is_gui else 't'}{bits}{arm}.exe")
+        return launcher + self.shebang(python) + script.getvalue()
+
+    def source(self, module: str, function: str) -> str:
+        """Return the code of a script that calls a function."""
+        return script_source(module, function)
+
+    def shebang(self, python: str) -> bytes:
+        """Return the lines with which a script starts, so that `python` runs it."""
+        line = b"#!" + os.fsencode(python) + b"\n"
+        if os.name == "nt":
+            return f'#!"{python}"\n'.encode()
+        if len(line) <= _MAX_SHEBANG and not re.search(rb"\s", line[:-1]):
+            return line
+        # The kernel cannot read this path, so a shell does. To Python, the second line is a comment
+        # after a form feed; to the shell it begins with a command that does not exist. pip's way, a
+        # string, would break scripts with both a docstring and `from __future__`.
+        return os.fsencode(f'#!/bin/sh\n\f# 2>/dev/null; exec {shlex.quote(python)} "$0" "$@"\n')
+
+    def launcher(self, name: str) -> bytes:
+        """Return one of pip's launchers for Windows, from the copy of pip in the standard library.
+
+        Without that copy it is empty, and only `python NAME.exe` runs a script.
+        """
+        for wheel in Path(sysconfig.get_path("stdlib")).glob("ensurepip/_bundled/pip-*.whl"):
+            with zipfile.ZipFile(wheel) as pip, contextlib.suppress(KeyError):
+                return pip.read(f"pip/_vendor/distlib/{name}")
+        return b""
+
+
+def install(
+    wheel: str,
+    target: str,
+    scripts: ScriptWriter,
+    layout: Layout = FLAT,
+    *,
+    is_requested: bool = False,
+) -> list[Path]:
+    """Install a wheel into the directory `target`; return the scripts that Python is to run.
+
+    `is_requested`: the user has asked for it by name (PEP 376). Raises BadWheel before anything is
+    written if a name is not acceptable, and OSError.
     """
     try:
         with zipfile.ZipFile(wheel) as archive:
-            return _Installation(archive, Path(target), python, layout).run()
+            return _Installation(archive, target, scripts, layout).run(is_requested=is_requested)
     except (*ZIP_ERRORS, csv.Error) as error:
         raise BadWheel(str(error)) from None
 
 
 class _Installation:
-    def __init__(self, archive: zipfile.ZipFile, target: Path, python: str, layout: Layout) -> None:
+    """Paths are texts with slashes, relative to the target: `Path` is slow for 10,000 files."""
+
+    def __init__(
+        self, archive: zipfile.ZipFile, target: str, scripts: ScriptWriter, layout: Layout
+    ) -> None:
         self._archive = archive
         self._target = target
-        self._python = python
+        self._scripts = scripts
         self._layout = layout
-        self._directories: set[Path] = set()
+        self._directories: set[str] = set()
         self._python_scripts: list[Path] = []
-        self._record: dict[str, list[str]] = {}
-        """Hash and size of the installed files, by path; empty where the wheel does not tell."""
 
-    def run(self) -> list[Path]:
+    def run(self, *, is_requested: bool) -> list[Path]:
         archive, layout, windows = self._archive, self._layout, os.name == "nt"
         # `zipfile` changes backslashes on Windows, and cuts names at a null byte.
         members = {member.orig_filename: member for member in archive.infolist()}
@@ -190,99 +273,80 @@ class _Installation:
         scripts = entry_points(read_text(archive, f"{info}/entry_points.txt"), windows=windows)
         needed = sum(member.file_size for member in members.values())
         if needed > shutil.disk_usage(self._target).free:
-            raise BadWheel(f"it needs {needed:,} bytes, more than the disk has free")
+            raise WheelTooLarge(f"it needs {needed:,} bytes, more than the disk has free")
 
-        rows = csv.reader(read_text(archive, f"{info}/RECORD").splitlines())
-        recorded = {row[0]: row[1:] for row in rows if len(row) == 3}
+        # As in pip, the wheel's own rows stay. Only those of moved and changed files are corrected.
+        lines = read_text(archive, f"{info}/RECORD").splitlines()
+        rows = {row[0]: row for row in csv.reader(lines) if len(row) == 3 and row[0] in members}
         for name, path in paths.items():
-            self._extract(members[name], path, recorded.get(name, ["", ""]))
+            script = _SHIPPED_SCRIPT.fullmatch(name)
+            if script and script["entry_point"] in scripts:
+                continue  # Old build tools have added what is generated below.
+            recorded = rows.get(name, ["", "", ""])[1:]
+            changed = self._extract(members[name], path, is_script=bool(script))
+            rows[name] = changed or [self._in_record(path), *recorded]
+
+        added = []
         for name, (module, function, is_gui) in scripts.items():
-            path, source = f"{layout.scripts}/{name}", script_source(module, function).encode()
-            if windows:
-                self._write_script(f"{path}.exe", _windows_script(self._python, source, is_gui))
-            else:
-                self._write_script(path, _shebang(self._python) + source)
-        self._write_record(f"{layout.site}/{info}")
+            path = f"{layout.scripts}/{name}{'.exe' if windows else ''}"
+            content = self._scripts.for_entry_point(module, function, is_gui=is_gui)
+            added.append(self._write(path, content, mode=0o555))
+            self._python_scripts.append(Path(self._target, path))
+        added.append(self._write(f"{layout.site}/{info}/INSTALLER", b"dpip\n"))
+        if is_requested:
+            added.append(self._write(f"{layout.site}/{info}/REQUESTED", b""))
+        rows.setdefault(f"{info}/RECORD", [f"{info}/RECORD", "", ""])
+        text = io.StringIO()
+        csv.writer(text).writerows(sorted([*rows.values(), *added]))
+        self._write(f"{layout.site}/{info}/RECORD", text.getvalue().encode())
         return self._python_scripts
 
-    def _extract(self, member: zipfile.ZipInfo, path: str, recorded: list[str]) -> None:
-        is_script = path.startswith(f"{self._layout.scripts}/")
-        is_executable = is_script or bool(member.external_attr >> 16 & 0o111)
+    def _extract(self, member: zipfile.ZipInfo, path: str, *, is_script: bool) -> list[str] | None:
+        """Write a member. If its content had to be changed, return its row for RECORD."""
+        attributes = member.external_attr >> 16
+        is_marked = stat.S_ISREG(attributes) and attributes & 0o111
+        mode = 0o111 if is_marked or (is_script and not self._scripts.trusts_modes) else 0
         with self._archive.open(member) as source:
-            first = source.readline(1024) if is_script else b""
+            first = source.readline(MAX_TEXT) if is_script else b""
             if first.startswith(b"#!python") and member.file_size <= MAX_TEXT:
-                self._write_script(path, _shebang(self._python) + source.read(member.file_size))
-                return
-            with self._create(path, is_executable=is_executable) as out:
+                self._python_scripts.append(Path(self._target, path))
+                return self._write(path, self._scripts.first_line() + source.read(), mode=mode)
+            with self._create(path, mode) as out:
                 out.write(first)
-                shutil.copyfileobj(source, out)
-        self._record[path] = recorded
+                shutil.copyfileobj(source, out, _PIECE)
+        return None
 
-    def _write_script(self, path: str, content: bytes) -> None:
-        with self._create(path, is_executable=True) as out:
+    def _write(self, path: str, content: bytes, *, mode: int = 0) -> list[str]:
+        """Write a file, and return its row for RECORD."""
+        with self._create(path, mode) as out:
             out.write(content)
-        self._python_scripts.append(self._target / path)
+        digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).decode().rstrip("=")
+        return [self._in_record(path), f"sha256={digest}", str(len(content))]
 
-    def _write_record(self, info: str) -> None:
-        with self._create(f"{info}/INSTALLER") as out:
-            out.write(b"dpip\n")
-        site, text = self._layout.site + "/", io.StringIO()
-        with self._create(f"{info}/RECORD") as out:
-            for path, recorded in self._record.items():
-                inside = path.startswith(site)
-                relative = path[len(site) :] if inside else "../" * site.count("/") + path
-                csv.writer(text, lineterminator="\n").writerow([relative, *recorded])
-            out.write(text.getvalue().encode())
+    def _in_record(self, path: str) -> str:
+        site = f"{self._layout.site}/"
+        if path.startswith(site):
+            return path[len(site) :]
+        return posixpath.relpath(f"/{path}", f"/{site}")
 
-    def _create(self, path: str, *, is_executable: bool = False) -> io.BufferedWriter:
-        """Open a new file. An old one is deleted, not opened: it may be a link to Python itself."""
-        destination = self._target / path
-        if destination.parent not in self._directories:
-            destination.parent.mkdir(parents=True, exist_ok=True)
-            self._directories.add(destination.parent)
-        self._record[path] = ["", ""]
-        opener = functools.partial(os.open, mode=0o777 if is_executable else 0o666)
-        try:
-            return open(destination, "xb", opener=opener)
-        except FileExistsError:
-            destination.unlink()
-            return open(destination, "xb", opener=opener)
+    def _create(self, path: str, mode: int) -> BinaryIO:
+        """Open a new file, which has the permissions in `mode` whatever the umask is."""
+        destination = f"{self._target}/{path}"
+        folder = destination.rpartition("/")[0]
+        if folder not in self._directories:
+            os.makedirs(folder, exist_ok=True)
+            self._directories.add(folder)
+        file = create(destination)
+        if mode:
+            os.chmod(destination, os.stat(destination).st_mode | mode)
+        return file
 
 
-def _shebang(python: str) -> bytes:
-    """Return the lines with which a script starts, so that `python` runs it."""
-    line = b"#!" + os.fsencode(python) + b"\n"
-    if os.name == "nt":
-        return f'#!"{python}"\n'.encode()
-    if len(line) <= _MAX_SHEBANG and not re.search(rb"\s", line[:-1]):
-        return line
-    # The kernel cannot read this path, so a shell does. To Python, the second line is a comment
-    # after a form feed; to the shell it begins with a command that does not exist. pip's way, a
-    # string, would break scripts with both a docstring and `from __future__`.
-    return os.fsencode(f'#!/bin/sh\n\f# 2>/dev/null; exec {shlex.quote(python)} "$0" "$@"\n')
-
-
-def _windows_script(python: str, source: bytes, is_gui: bool) -> bytes:
-    """Return an .exe as pip makes it: a launcher, the path of Python, and the script as a zip."""
-    script = io.BytesIO()
-    with zipfile.ZipFile(script, "w") as archive:
-        archive.writestr("__main__.py", source)
-    if is_gui:
-        python = str(Path(python).with_name("pythonw.exe"))
-    return _windows_launcher("w" if is_gui else "t") + _shebang(python) + script.getvalue()
-
-
-@functools.lru_cache(maxsize=2)
-def _windows_launcher(kind: str) -> bytes:
-    """Return pip's launcher from the copy of pip in the standard library.
-
-    Without that copy it is empty, and only `python NAME.exe` runs a script.
-    """
-    bits = "64" if sys.maxsize > 2**32 else "32"
-    arm = "-arm" if sysconfig.get_platform() == "win-arm64" else ""
-    for wheel in Path(sysconfig.get_path("stdlib")).glob("ensurepip/_bundled/pip-*.whl"):
-        with zipfile.ZipFile(wheel) as pip:
-            name = f"pip/_vendor/distlib/{kind}{bits}{arm}.exe"
-            if name in pip.namelist():
-                return pip.read(name)
-    return b""
+def create(path: str) -> BinaryIO:
+    """Open a new file. An old one is deleted, not opened: it may be a link to Python itself."""
+    # With a given size of the buffer, Python does not ask whether the file is a terminal.
+    try:
+        return open(path, "xb", io.DEFAULT_BUFFER_SIZE)
+    except FileExistsError:
+        os.unlink(path)
+        return open(path, "xb", io.DEFAULT_BUFFER_SIZE)

@@ -276,9 +276,10 @@ class BuildProcesses:
                 tree = Path(tempfile.mkdtemp(prefix="dpip-build-"))
                 self._removals.append(weakref.finalize(self, shutil.rmtree, tree, True))
                 (tree / wheel_install.SITE).mkdir(parents=True)
+                scripts = wheel_install.ScriptWriter(sys.executable)
                 try:
                     for wheel in key:
-                        wheel_install.install(str(wheel), str(tree), sys.executable)
+                        wheel_install.install(str(wheel), str(tree), scripts)
                 except wheel_install.BadWheel as error:
                     raise BuildFailed(f"{where}: {error}") from None
                 self._environments[key] = tree
