@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from contextlib import closing
 from functools import partial
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, TypeVar
@@ -31,12 +32,13 @@ def in_parallel(calls: Iterable[Callable[[], Result]], limit: int) -> list[Resul
         ended.release()
 
     count = 0
-    for number, call in enumerate(calls):
-        workers.submit(partial(make, number, call))
-        count += 1
-    for _ in range(count):
-        ended.acquire()
-    workers.close()
+    # After Ctrl-C, calls that have not begun are dropped.
+    with closing(workers):
+        for number, call in enumerate(calls):
+            workers.submit(partial(make, number, call))
+            count += 1
+        for _ in range(count):
+            ended.acquire()
     if errors:
         raise errors[min(errors)]
     return [results[number] for number in range(count)]

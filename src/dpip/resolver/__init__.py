@@ -39,6 +39,7 @@ pyproject.toml keeps all others private.
     search.facts                pages, files and dependencies, as the solver reads them
     stored                      resolving from pages and archives that the caller has stored
     locking                     from a solution to a lock file
+    installing                  the files that pip would choose, where that is certain
     packing                     from a solution to a program that installs it elsewhere
     bootstrap.wheel_install     the installer of wheels
     errors                      what can go wrong

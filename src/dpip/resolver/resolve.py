@@ -87,7 +87,8 @@ class Resolver:
 
     `now` is used as the current time for the whole run, in seconds since the epoch. `progress` is
     called with the numbers of facts requested and received. Parts are created when
-    they are first needed, so that the first request is sent early.
+    they are first needed, so that the first request is sent early. `transport` replaces the one
+    that `config` describes.
     """
 
     def __init__(
@@ -97,13 +98,15 @@ class Resolver:
         directory: Path,
         now: float,
         progress: Callable[[int, int], Any] = lambda _requested, _received: None,
+        *,
+        transport: Transport | None = None,
     ) -> None:
         self.config = config
         self.cache = cache
         self.now = now
         self._directory = directory
         self._built: dict[str, Path] = {}
-        self.transport = Transport(
+        self.transport = transport or Transport(
             (*config.indexes, *config.logins),
             config.connection,
             # Offline, a proxy that caches may still be asked, but only for what it has already.

@@ -64,7 +64,8 @@ class Transport:
 
     Credentials in `index_urls` are used for all requests to the same host. `attempts` is the
     maximum number of tries after temporary errors. With `only_cached`, the proxy in `settings` is a
-    cache, and is asked only for what it has.
+    cache, and is asked only for what it has. A `user_agent` replaces dpip's, and is also shown to a
+    proxy.
     """
 
     def __init__(
@@ -76,7 +77,9 @@ class Transport:
         attempts: int = 4,
         use_keyring: bool = True,
         only_cached: bool = False,
+        user_agent: str = "",
     ) -> None:
+        self._agent = {"User-Agent": user_agent} if user_agent else {}
         self.only_cached = only_cached
         self._settings = from_environment() if settings is None else settings
         self._credentials = Credentials(index_urls, use_keyring=use_keyring)
@@ -148,7 +151,8 @@ class Transport:
 
         `Retry-After` in seconds is honoured up to `LONGEST_PAUSE`.
         """
-        headers = {**_HEADERS, **request.headers, **({"Authorization": secret} if secret else {})}
+        login = {"Authorization": secret} if secret else {}
+        headers = {**_HEADERS, **self._agent, **request.headers, **login}
         request = replace(request, url=without_credentials(request.url), headers=headers)
         for attempt in range(self._attempts - 1):
             wait = PAUSE * 2**attempt
@@ -218,7 +222,7 @@ class Transport:
             context = self._settings.tls_context(url)
             connection: _Connection = _TlsConnection(place, self._hosts, context=context, **options)
             if proxy:
-                connection.set_tunnel(host, port, headers)
+                connection.set_tunnel(host, port, headers | self._agent)
             return connection
         connection = _Connection(place, self._hosts, **options)
         if proxy:

@@ -23,7 +23,7 @@ from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, without_credentials
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage
 from dpip.resolver.fetch.page_parser import absolute_url
-from dpip.resolver.search.facts import ProjectPage, UnavailableFact, split_page_key
+from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFact, split_page_key
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ class ProjectPages:
             if self._offline:
                 return UnavailableFact("offline", "it is not in the cache, and dpip is offline")
             if source:
-                return UnavailableFact("refused", "the index that is its source does not have it")
+                return NOT_ON_INDEX
             return UnavailableFact("not-found", f"no index has a project {name}")
         return page_parser.project(page)
 

@@ -159,6 +159,10 @@ class UnavailableFact(msgspec.Struct, frozen=True):
     """One line for the error message, such as the error of the last source that was tried."""
 
 
+NOT_ON_INDEX = UnavailableFact("refused", "the index that is its source does not have it")
+"""In place of the page for a `page_key`, if the index says that it has no such project."""
+
+
 class Facts(Protocol):
     """The facts fetched so far. A method returns None for a fact that was not fetched yet."""
 

@@ -1,0 +1,276 @@
+"""The file that pip takes for one project, given some of the requirements on it.
+
+`candidates.py` has dpip's own preferences (decision 10). These are pip's, and differ: all indexes
+are merged, upper bounds on Python count, and any requirement can allow a pre-release or a yanked
+file. They hold for pip 23.0 to 26.3. Where those disagree, `PipMayDiffer` is raised.
+
+Sets of versions are integers, see `solver/version_set.py`.
+"""
+
+from __future__ import annotations
+
+from itertools import product
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.resolver import names
+from dpip.resolver.markers import parser
+from dpip.resolver.markers.environment import admits_exactly
+from dpip.resolver.search.candidates import build_number
+from dpip.resolver.search.request import ALL
+from dpip.resolver.solver.version_set import Universe, clauses
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+
+    from dpip.resolver.search.facts import CandidateFile, Dependencies, ProjectPage, Requirement
+    from dpip.resolver.search.request import UserRequirement
+
+MAX_COMBINATIONS = 1000
+"""Of the requirements on one project. Real projects have a dozen."""
+
+
+class PipMayDiffer(Exception):
+    """It is not certain what pip would do. The text says why, as in "lamp has no usable file"."""
+
+
+class PipRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """All that decides which files pip chooses, besides the indexes. Names are normalized."""
+
+    requirements: tuple[UserRequirement, ...]
+    """Without URLs, and only those whose markers are true, like `constraints`."""
+    constraints: tuple[Requirement, ...] = ()
+    sources: tuple[str, ...]
+    """The URLs of the indexes in pip's order, after "" if there are --find-links."""
+    markers: Mapping[str, str]
+    python: str
+    """The version to compare with Requires-Python, as X.Y.Z."""
+    tags: Mapping[str, int]
+    """The rank of each compatible tag, such as "py3-none-any"; 0 is the best."""
+    present: Mapping[str, Dependencies] = msgspec.field(default_factory=dict)
+    """Projects that need no file: installed ones, and those built from a path or a URL."""
+    to_upgrade: frozenset[str] = frozenset()
+    """Those of them that pip would replace by a newer version."""
+    locked: Mapping[str, CandidateFile] = msgspec.field(default_factory=dict)
+    """Files that a lock file gives in place of all indexes."""
+    only_binary: frozenset[str] = frozenset()
+    pre: bool = False
+    prefer_binary: bool = False
+    no_dependencies: bool = False
+    require_hashes: bool = False
+
+
+def applies(requirement: Requirement, markers: Mapping[str, str], extras: Iterable[str]) -> bool:
+    """Return whether a marker is true without an extra, or with one. Raises PipMayDiffer."""
+    if not requirement.marker:
+        return True
+    if "platform_release" in requirement.marker or "platform_version" in requirement.marker:
+        # These are rarely valid versions. Some pips then compare texts, and others fail.
+        raise PipMayDiffer(f"versions of pip disagree about the marker of {requirement}")
+    marker = parser.parse(requirement.marker)
+    return any(parser.evaluate(marker, markers, extra) for extra in ("", *extras))
+
+
+def admits(requirement: Requirement, version: str) -> bool:
+    """Return whether a version satisfies a requirement, even if it is a pre-release."""
+    return all(each.contains(version, prereleases=True) for each in clauses(requirement.specifier))
+
+
+def is_pin(requirement: Requirement) -> bool:
+    """Return whether a requirement has `==` or `===` without a wildcard."""
+    parts = requirement.specifier.split(",")
+    return any(part.startswith("==") and not part.endswith("*") for part in parts)
+
+
+def _may_allow_prereleases(requirement: Requirement) -> bool:
+    return any(each.prereleases for each in clauses(requirement.specifier))
+
+
+def _allows_prereleases(requirement: Requirement) -> bool:
+    """`<2.0rc1` allows them in newer pips only."""
+    found = clauses(requirement.specifier)
+    return any(each.prereleases and each.operator not in {"<", ">"} for each in found)
+
+
+class SeenRequirements(msgspec.Struct):
+    """The requirements on one project that pip can know of when it chooses a version."""
+
+    always: list[Requirement] = []
+    """Those of the user, which it knows from the start."""
+    sometimes: list[Requirement] = []
+    """It knows any combination of these, depending on the order in which it works."""
+    is_wanted_at_start: bool = False
+    """If not, `always` has only constraints, and pip knows at least one of `sometimes`."""
+
+    def all(self) -> list[Requirement]:
+        """Return both kinds."""
+        return [*self.always, *self.sometimes]
+
+    def surely_include(self, test: Callable[[Requirement], bool]) -> bool:
+        """Return whether each combination has a requirement that passes a test."""
+        if any(map(test, self.always)):
+            return True
+        return not self.is_wanted_at_start and all(map(test, self.sometimes))
+
+
+class PipCandidates:
+    """The files of one project on all its pages, which are in the order of `sources`.
+
+    `hashes` are those that the user allows, as `sha256:…`. All methods raise PipMayDiffer.
+    """
+
+    def __init__(
+        self, name: str, pages: Sequence[ProjectPage], request: PipRequest, hashes: Collection[str]
+    ) -> None:
+        self._name = name
+        self._request = request
+        self._hashes = hashes
+        # One page is sorted already. Parsing its versions, maybe thousands, would be wasted.
+        key: Callable[[str], object] = names.version if len(pages) > 1 else str
+        places: dict[object, list[tuple[ProjectPage, int]]] = {}
+        for page in pages:
+            for position, text in enumerate(page.versions):
+                places.setdefault(key(text), []).append((page, position))
+        newest_first = list(places.values())
+        if len(pages) > 1:
+            newest_first.sort(key=lambda same: names.version(_text(*same[0])), reverse=True)
+        self._places = newest_first
+        self._universe = Universe([_text(*same[0]) for same in newest_first])
+        self._files: dict[int, CandidateFile | None] = {}
+        self._rejected = 0
+
+    def version(self, file: CandidateFile) -> str:
+        """Return the version of a file that was chosen."""
+        return self._universe.text(self._number(file))
+
+    def is_prerelease(self, file: CandidateFile) -> bool:
+        """Return whether a file that was chosen is of a pre-release."""
+        return bool(self._universe.prereleases >> self._number(file) & 1)
+
+    def reject(self, file: CandidateFile) -> None:
+        """Never choose the version of a file again."""
+        self._rejected |= 1 << self._number(file)
+
+    def lists_any(self, requirements: Iterable[Requirement]) -> bool:
+        """Return whether any usable file fits all requirements, even a yanked or rejected one."""
+        versions = self._universe.released
+        for requirement in requirements:
+            versions &= self._universe.matching(requirement.specifier)
+        return self._usable(versions)
+
+    def best(self, seen: SeenRequirements, known: Iterable[Requirement]) -> CandidateFile:
+        """Return the file that pip takes if it knows these of `seen.sometimes`."""
+        allowed = self._allowed(seen, prereleases=self._takes_prereleases(seen))
+        for requirement in known:
+            allowed &= self._universe.matching(requirement.specifier)
+        return self._best(allowed, seen)[1]
+
+    def possible(self, seen: SeenRequirements) -> list[CandidateFile]:
+        """Return the files that pip takes for any combination of the requirements."""
+        takes_prereleases = self._takes_prereleases(seen)
+        found = self._possible(seen, self._allowed(seen, prereleases=takes_prereleases))
+        if not takes_prereleases and any(map(_may_allow_prereleases, seen.all())):
+            # Some combinations allow pre-releases and others do not. That must make no difference.
+            with_prereleases = self._possible(seen, self._allowed(seen, prereleases=True))
+            if set(with_prereleases) != set(found):
+                raise PipMayDiffer(f"pip may or may not take a pre-release of {self._name}")
+        return found
+
+    def has_newer(self, seen: SeenRequirements, version: str) -> bool:
+        """Return whether pip may find something to upgrade a version to."""
+        prereleases = self._request.pre or any(map(_may_allow_prereleases, seen.all()))
+        newer = sum(
+            1 << number
+            for number in self._universe.members(self._allowed(seen, prereleases=True))
+            if names.version(self._universe.text(number)) > names.version(version)
+        )
+        # Without a final release to take, pip takes a pre-release.
+        if not prereleases and self._usable(self._allowed(seen, prereleases=False)):
+            newer &= ~self._universe.prereleases
+        return self._usable(newer)
+
+    def _usable(self, versions: int) -> bool:
+        return any(map(self._file, self._universe.members(versions)))
+
+    def _takes_prereleases(self, seen: SeenRequirements) -> bool:
+        if self._request.pre or seen.surely_include(_allows_prereleases):
+            return True
+        # All pips fall back on pre-releases if there is nothing else, and no specifier either.
+        has_no_final = self._universe.prereleases == self._universe.released
+        return has_no_final and all(_allows_prereleases(r) or not r.specifier for r in seen.all())
+
+    def _allowed(self, seen: SeenRequirements, *, prereleases: bool) -> int:
+        allowed = self._universe.released & ~(0 if prereleases else self._universe.prereleases)
+        for requirement in seen.always:
+            allowed &= self._universe.matching(requirement.specifier)
+        return allowed
+
+    def _possible(self, seen: SeenRequirements, allowed: int) -> list[CandidateFile]:
+        """Start with as little as pip can know, and add each requirement that alters the choice."""
+        limits = {self._universe.matching(each.specifier) for each in seen.sometimes}
+        pending = {allowed} if seen.is_wanted_at_start else {allowed & each for each in limits}
+        tried: dict[int, CandidateFile] = {}
+        while pending:
+            versions = pending.pop()
+            number, tried[versions] = self._best(versions, seen)
+            pending |= {versions & each for each in limits if not each >> number & 1} - tried.keys()
+            if len(tried) > MAX_COMBINATIONS:
+                raise PipMayDiffer(f"{self._name} has too many different requirements")
+        return list(dict.fromkeys(tried.values()))
+
+    def _best(self, versions: int, seen: SeenRequirements) -> tuple[int, CandidateFile]:
+        source_archives, yanked = [], []
+        for number in self._universe.members(versions & ~self._rejected):
+            if (file := self._file(number)) is None:
+                continue
+            if file.yanked is not None:
+                yanked.append((number, file))
+            elif file.kind == "sdist" and self._request.prefer_binary:
+                source_archives.append((number, file))
+            else:
+                return number, file
+        if source_archives:
+            return source_archives[0]
+        if len(yanked) == 1 and not self._rejected and seen.surely_include(is_pin):
+            return yanked[0]
+        raise PipMayDiffer(
+            f"no version of {self._name} satisfies all that may require it,"
+            " so pip has to backtrack, or fails"
+        )
+
+    def _number(self, file: CandidateFile) -> int:
+        return next(number for number, chosen in self._files.items() if chosen is file)
+
+    def _file(self, number: int) -> CandidateFile | None:
+        """Return the best file of a version, or None if it has no usable one."""
+        if number not in self._files:
+            places = self._places[len(self._places) - number]
+            listed = [file for page, position in places for file in page.files[position]]
+            ranked = [(rank, file) for file in listed if (rank := self._rank(file))]
+            top = max((rank for rank, _ in ranked), default=None)
+            best = [file for rank, file in ranked if rank == top]
+            # Of equals, pip takes the last. It has no simple order for the files of --find-links.
+            if len(best) > 1 and not best[-1].index:
+                raise PipMayDiffer(f"--find-links has several files like {best[-1].filename}")
+            self._files[number] = best[-1] if best else None
+        return self._files[number]
+
+    def _rank(self, file: CandidateFile) -> tuple[bool, bool, int, tuple[int, str]] | None:
+        """Return what pip sorts the files of a version by, the best last; None if unusable."""
+        request, is_allowed = self._request, f"sha256:{file.sha256}" in self._hashes
+        if wheel := names.wheel_name(file.filename):
+            tags = map("-".join, product(wheel.pythons, wheel.abis, wheel.platforms))
+            ranks = [request.tags[tag] for tag in map(str.lower, tags) if tag in request.tags]
+        else:
+            ranks = [len(request.tags)] if request.only_binary.isdisjoint({ALL, self._name}) else []
+        if not ranks or not admits_exactly(request.python, file.requires_python):
+            return None
+        # A file that is listed without a SHA-256 may still turn out to have the right one.
+        if self._hashes and file.sha256 and not is_allowed:
+            return None
+        return is_allowed, file.yanked is None, -min(ranks), build_number(file)
+
+
+def _text(page: ProjectPage, position: int) -> str:
+    return page.versions[position]
