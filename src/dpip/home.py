@@ -74,6 +74,8 @@ class Home:
     """Exists once packages may have come from upstream with a login."""
     large_store_mark = _Entry("archives/large")
     """Exists while a server or an offline node has left more than a laptop would keep."""
+    bytecode = _Entry("bytecode")
+    """Compiled on this machine, see `dpip.store.bytecode`."""
     reserve = _Entry("reserve")
     """Space that is released when the disk is full."""
 
@@ -93,7 +95,7 @@ class Home:
     environments = _Entry("guard/environments")
 
     resolver_cache = _Entry("resolve")
-    """Used to find the dependencies of what a mirror selects."""
+    """Used to find the dependencies of what `dpip install` installs, and a mirror selects."""
     tools = _Entry("tools")
     """The certificates of the proxies of commands."""
     gitignore = _Entry(".gitignore")

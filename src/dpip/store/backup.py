@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 DATABASES = (".db", ".sqlite", ".sqlite3")
-LEFT_OUT = (Home.partial_downloads, Home.reserve)
+LEFT_OUT = (Home.partial_downloads, Home.reserve, Home.bytecode)
 PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.state, Home.state_mark)
 """The parts of a home with packages, and the state that says which are private or blocked.
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
 from dpip.store import disk_reserve
+from dpip.store.bytecode import BytecodeStore
 from dpip.store.content_store import (
     delete_partial_downloads,
     forget_lost,
@@ -39,7 +40,8 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     delete_partial_downloads(home, time.time())
     try:
         with Databases(home) as databases, opened(home) as archives:
-            limit = limit_of(databases, store_size)
+            bytecode = BytecodeStore(home).trim(store_size)
+            limit = limit_of(databases, store_size and store_size - bytecode)
             forget_lost(databases.catalog, archives, limit)
             done = maintain(
                 archives,
@@ -52,7 +54,7 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
         sys.stdout.write(json.dumps(error.as_dict()) + "\n")
         return error.exit_code
     disk_reserve.refill(home)
-    sys.stdout.write(json.dumps(asdict(done)) + "\n")
+    sys.stdout.write(json.dumps(asdict(done) | {"size": done.size + bytecode}) + "\n")
     return 0
 
 

@@ -17,6 +17,7 @@ from dpip.home import check_format
 from dpip.ipfs import disk
 from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
+from dpip.store.bytecode import BytecodeStore
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.content_store import delete_partial_downloads, hot_size_of, limit_of, opened
 from dpip.store.databases import Databases
@@ -76,7 +77,11 @@ def _collect(args: argparse.Namespace) -> int:
         Databases(config.home) as databases,
         opened(config.home) as archives,
     ):
-        limit = limit_of(databases, _size_limit(config))
+        size_limit, compiled = _size_limit(config), BytecodeStore(config.home)
+        if args.cache and not args.dry_run:
+            compiled.clear()
+        bytecode = compiled.trim(size_limit, dry_run=args.dry_run)
+        limit = limit_of(databases, size_limit and size_limit - bytecode)
         private, catalog = databases.state.listed_upload_hashes(), databases.catalog
         released = _released(catalog, archives, private, deleted=args.deleted, grace=grace)
         if args.cache:
@@ -107,7 +112,7 @@ def _collect(args: argparse.Namespace) -> int:
             answer["freed"] += _enforce(archives, limit, spared, grace, progress)
             with Progress("compacting", unit="B") as copying:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
-        answer["size"] = disk.store_size(archives)
+        answer["size"] = disk.store_size(archives) + bytecode
     if not args.dry_run:
         for notify in command_table.after_store_change():
             notify(config, "garbage is collected in this home")
