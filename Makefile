@@ -152,6 +152,11 @@ parity: $(STAMP)
 	$(BIN)/python -m tests.parity scenario=reports
 	$(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
+# Installs on random indexes, by dpip and by the oldest and the newest pip.
+.PHONY: oracle
+oracle: $(STAMP)
+	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED)
+
 # Mutated requests, uploads, questions and recipes, for twenty minutes; before that, mutated
 # archives and blocks, and a hundred kills of a process that writes to the block store.
 fuzz: $(STAMP)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from contextlib import AbstractContextManager
     from pathlib import Path
     from typing import Any
@@ -144,6 +144,16 @@ def steps_around_tool() -> list[Callable[[ToolRun], AbstractContextManager[None]
     from dpip.features.guard.tool_runs import guarded_run
 
     return [guarded_run]
+
+
+def run_install(command: Sequence[str], environ: Mapping[str, str], *, use_pip: bool) -> int:
+    """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code.
+
+    `environ` has the variables with which pip would use the node.
+    """
+    from dpip.features.install.commands import run
+
+    return run(command, environ, use_pip=use_pip)
 
 
 # `dpip status`

@@ -207,7 +207,7 @@ def _run(name: str, argv: list[str]) -> int:
 def usage() -> str:
     """Return the text of `dpip --help`."""
     summaries = {name: summary for name, (_, summary) in COMMANDS.items()}
-    summaries["install"] = "Install packages with pip, through the node"
+    summaries["install"] = "Install packages as pip does, through the node"
     lines = [
         "usage: dpip COMMAND [OPTIONS]",
         "",

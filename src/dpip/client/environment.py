@@ -334,7 +334,7 @@ class Children:
         self._running: list[subprocess.Popen[bytes]] = []
 
     def __enter__(self) -> Self:
-        self._before = {each: signal.signal(each, self._pass_on) for each in _handled_signals()}
+        self._before = {each: signal.signal(each, self._pass_on) for each in handled_signals()}
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -361,7 +361,7 @@ class Children:
                 timer.start()
 
 
-def _handled_signals() -> list[int]:
+def handled_signals() -> list[int]:
     """Return the signals that end a command. Ignored ones (`nohup`) stay so, for the child too."""
     names = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2")
     numbers = [getattr(signal, name) for name in names if hasattr(signal, name)]

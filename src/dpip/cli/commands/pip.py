@@ -1,6 +1,7 @@
 """pip's commands, and other tools, run through the node.
 
-The arguments, the output and the exit code are pip's own. If no node can be started, pip runs with
+The arguments and the exit code are pip's own, also where a feature installs in pip's place
+(`run_install` in `command_table.py`). If no node can be started, pip runs with
 the user's settings and a warning. But if the home has private packages, routes or other rules,
 the command fails: only a node applies them, and pip would ask the public index for all names.
 `--no-node` runs a command without the node in any case.
@@ -53,6 +54,8 @@ INSTALLS = frozenset({"download", "install"})
 """Commands of pip for which the index is asked for each page only once, also by their builds."""
 NO_NODE = "--no-node"
 """The option that runs a command with the user's own settings."""
+USE_PIP = "--use-pip"
+"""The option with which pip does an install or a download that dpip could do by itself."""
 _STOPPED = frozenset({129, 130, 143})
 """Exit codes after SIGHUP, SIGINT and SIGTERM: nobody waits for the reason of such a failure."""
 
@@ -63,11 +66,10 @@ class BypassesNode(UsageError):
 
 def run_raw(argv: Sequence[str]) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
-    from dpip.client.bytecode import run_pip
     from dpip.client.environment import run
     from dpip.client.target_environment import pip_command, pip_process
 
-    arguments = [word for word in argv if word != NO_NODE]
+    arguments = [word for word in argv if word not in {NO_NODE, USE_PIP}]
     name = _command_name(argv)
     # After another option, the last word may be its value, as in `install six --log -h`.
     has_other_options = any(word.startswith("-") for word in argv[:-1])
@@ -76,7 +78,13 @@ def run_raw(argv: Sequence[str]) -> int:
     uses_no_index = not name or name in LOCAL or asks_help
     if NO_NODE in argv or uses_no_index:
         return run(*pip_process(command, os.environ))
-    return run_through_node(command, "pip runs with your own settings", run_pip)
+
+    def launch(words: Sequence[str], environ: Mapping[str, str]) -> int:
+        if name not in INSTALLS:
+            return run(*pip_process(words, environ))
+        return command_table.run_install(words, environ, use_pip=USE_PIP in argv)
+
+    return run_through_node(command, "pip runs with your own settings", launch)
 
 
 def is_command(argv: Sequence[str]) -> bool:

@@ -1,3 +1,5 @@
+"""pip does the job, as it does here for lack of a node, and dpip compiles."""
+
 from __future__ import annotations
 
 import os
@@ -6,17 +8,19 @@ import signal
 import subprocess
 import sys
 import venv
+import warnings
+import zipfile
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import wheel
+from tests.simple.fixture_index import wheel, zip_bytes
 
-from dpip.client import bytecode
-from dpip.client.bytecode import run_pip
+from dpip.features.install import bytecode, with_pip
+from dpip.features.install.commands import run as run_pip
 
 pytestmark = pytest.mark.process
 FILES = {
-    "demo/large.py": b"x = 1\n" + b"#" * 2 * bytecode.BYTES_PER_WORKER,
+    "demo/large.py": b"x = 1\n" + b"#" * 2 * bytecode.BYTES_PER_TASK,
     "demo/broken.py": b"print 'old'\n",
     "demo/warns.py": b"x = 1 is 1\n",
     "demo/with, comma.py": b"",
@@ -81,16 +85,15 @@ if "install" in sys.argv:
     time.sleep(20)
 """
 STOPPING_COMPILER = """
-import os, py_compile, signal
-def compile_file(path, **_):
-    if path.endswith("large.py"):
+import os, signal, sys
+def simplefilter(*_, **__):
+    if sys.flags.no_site:
         os.kill(int(os.environ["DPIP_PID"]), signal.SIGTERM)
-    return py_compile.compile(path, quiet=2)
 """
 
 
 def install_until_stopped(tmp_path: Path, environ: dict[str, str]) -> int:
-    code = "import os, sys; from dpip.client.bytecode import run_pip; "
+    code = "import os, sys; from dpip.features.install.commands import run as run_pip; "
     code += "sys.exit(run_pip(sys.argv[1:], {**os.environ, 'DPIP_PID': str(os.getpid())}))"
     command = [sys.executable, "-c", code, *pip(tmp_path, "install", "demo")]
     # The pipes stay open until the last process that has inherited them ends.
@@ -107,15 +110,17 @@ def test_a_stopped_command_does_not_go_on_installing(
     assert not (site / "demo").exists()
 
 
-def test_a_command_that_is_stopped_while_compiling_records_all_bytecode(
+def test_a_command_that_is_stopped_while_compiling_leaves_nothing_unrecorded(
     environ: dict[str, str], tmp_path: Path
 ) -> None:
     (tmp_path / "path").mkdir()
-    (tmp_path / "path/compileall.py").write_text(STOPPING_COMPILER)
+    # Only the workers run without `site`, and they call this function first.
+    module = Path(warnings.__file__).read_text() + STOPPING_COMPILER
+    (tmp_path / "path/warnings.py").write_text(module)
     before = contents(tmp_path / "venv")
     stopped = install_until_stopped(tmp_path, environ | {"PYTHONPATH": str(tmp_path / "path")})
     assert stopped == 128 + signal.SIGTERM
-    assert [*tmp_path.glob("venv/**/large.*.pyc")]
+    assert [*tmp_path.glob("venv/**/large.py")]
     assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), environ) == 0
     assert contents(tmp_path / "venv") == before
 
@@ -128,7 +133,7 @@ def commands(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
         found.append(command)
         return 0
 
-    monkeypatch.setattr(bytecode, "run", run)
+    monkeypatch.setattr(with_pip, "run", run)
     return found
 
 
@@ -140,9 +145,9 @@ def commands(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
         ("download a", "", False),
         ("install a --no-compile", "", False),
         ("install a --no-comp", "", False),
-        ("install a --compile", "", False),
+        ("install a --compile", "", True),
         ("install a", "PIP_NO_COMPILE=0", False),
-        ("install a", "PIP_NO_COMPILE=1", False),
+        ("install a", "PIP_NO_COMPILE=1", True),
         ("install a", "PIP_COMPILE=false", False),
         ("install a", "[global]\ncompile = no", False),
         ("install a", "[install]\nno_compile = no", False),
@@ -152,7 +157,7 @@ def commands(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
         ("install -- a", "", False),
     ],
 )
-def test_pip_compiles_by_itself_if_the_user_has_a_say(
+def test_dpip_compiles_only_what_pip_would_write_into_the_environment(
     line: str, setting: str, commands: list[list[str]], tmp_path: Path, *, is_ours: bool
 ) -> None:
     name, _, value = setting.partition("=")
@@ -171,3 +176,16 @@ def test_of_two_pythons_pip_works_on_the_last(environ: dict[str, str], tmp_path:
     assert [path.relative_to(tmp_path).parts[0] for path in tmp_path.glob(installed)] == ["last"]
     assert run_pip(pip(tmp_path, f"--pyth={last}", "uninstall", "-y", "other"), environ) == 0
     assert not list(tmp_path.glob(installed))
+
+
+def test_a_row_of_record_outside_the_environment_is_not_compiled(
+    environ: dict[str, str], tmp_path: Path
+) -> None:
+    (tmp_path / "outside.py").touch()
+    with zipfile.ZipFile(tmp_path / "other-1.0-py3-none-any.whl") as archive:
+        members = {name: archive.read(name) for name in archive.namelist()}
+    members["other-1.0.dist-info/RECORD"] += b"../../../../outside.py,,\n"
+    (tmp_path / "other-1.0-py3-none-any.whl").write_bytes(zip_bytes(members))
+    assert run_pip(pip(tmp_path, "install", "other"), environ) == 0
+    assert [*tmp_path.glob("venv/lib/*/site-packages/other/__pycache__/*")]
+    assert not (tmp_path / "__pycache__").exists()

@@ -1,0 +1,15 @@
+"""`dpip install` and `dpip download`: either dpip does the whole job, or pip does.
+
+As long as pip runs at all, a cache gains little: pip asks for one thing after the other, and
+compiles on one core. So where dpip is certain of pip's result, it makes that result itself. Where
+it is not, it raises `LeftToPip`, which it can do until the last step (decision 42).
+
+    commands.py      the choice between the two ways
+    decision.py      what dpip handles; `options.py` lists the options
+    environment.py   what the user's Python and its pip are like, as `probe.py` reports it
+    fast_way.py      dpip's way, step by step
+    with_pip.py      pip's way, with bytecode from all cores
+
+The search for pip's choice of files is in the resolver (`resolver/search/like_pip.py`), and so is
+the installer of wheels (`resolver/bootstrap/wheel_install.py`).
+"""

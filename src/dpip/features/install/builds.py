@@ -1,0 +1,113 @@
+"""Builds are pip's: it makes the projects in folders, at URLs and in source archives.
+
+No command of pip hands over an editable wheel. So pip installs each of them, without its
+dependencies, into an empty prefix in the staging folder. That also leaves `direct_url.json` to pip.
+dpip reads the dependencies there, and in the end moves these files together with all others.
+
+If a build fails, pip gets the whole job, and reports the failure in its own words.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.client.environment import Children
+from dpip.client.target_environment import pip_process
+from dpip.features.install.distributions import PackageMetadata, installed_in
+from dpip.features.install.options import FOR_BUILDS, GivenOption, LeftToPip
+from dpip.features.install.signals import Stopped
+from dpip.resolver.installing import CoreMetadata, dependencies_in
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from dpip.features.install.environment import PipCommand
+    from dpip.features.install.options import PipOptions
+    from dpip.resolver.search.facts import CandidateFile
+
+
+def archive_requirement(name: str, file: CandidateFile) -> GivenOption:
+    """Return the requirement for exactly one file of an index, which pip checks by its hash."""
+    algorithm, digest = (
+        ("sha256", file.sha256) if file.sha256 else [*file.other_hashes, ("", "")][0]
+    )
+    fragment = f"#{algorithm}={digest}" if digest else ""
+    # This becomes a line of a requirements file, where the URL must not add options or variables.
+    if not file.url.isprintable() or not set(file.url + fragment).isdisjoint(" \\${"):
+        raise LeftToPip(f"{file.filename} has an unusual URL")
+    return GivenOption("", f"{name} @ {file.url.partition('#')[0]}{fragment}", "file")
+
+
+class PipBuilds:
+    """Runs pip in the staging `folder`. Its methods raise LeftToPip, Stopped and OSError."""
+
+    def __init__(
+        self, command: PipCommand, options: PipOptions, environ: Mapping[str, str], folder: Path
+    ) -> None:
+        self._start = command.start
+        self._options = [each for each in options.given if each.name in FOR_BUILDS]
+        self._environ = environ
+        self._folder = folder
+        self.trees: list[Path] = []
+        """The prefixes that pip has installed into."""
+        self.warnings = ""
+        """What pip has printed, such as that something is deprecated."""
+
+    def install(self, wanted: Sequence[GivenOption], site: str) -> dict[str, PackageMetadata]:
+        """Install into a new prefix, which has its modules in `site`. Returns them by name."""
+        tree = self._folder / f"built-{len(self.trees)}"
+        self.trees.append(tree)
+        self._run(wanted, "--no-compile", "--prefix", str(tree))
+        built = installed_in([str(tree / site)])
+        if len(built) != len(wanted):
+            raise LeftToPip("a build has not given one ordinary package")
+        return built
+
+    def describe(self, wanted: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
+        """Return the metadata by name, building no more than `pip download` would."""
+        report, found = self._folder / "report.json", {}
+        self._run(wanted, "--dry-run", "--report", str(report))
+        for fields in (each["metadata"] for each in json.loads(report.read_bytes())["install"]):
+            written = CoreMetadata(
+                fields["metadata_version"], fields["name"], fields["version"],
+                tuple(fields.get("requires_dist", ())), fields.get("requires_python"),
+                tuple(fields.get("provides_extra", ())),
+            )  # fmt: skip
+            record = dependencies_in(written, written.name)
+            found[record.name] = PackageMetadata(written, record, report)
+        return found
+
+    def _run(self, wanted: Sequence[GivenOption], *more: str) -> None:
+        given = [*self._options, *wanted]
+        # What was in a file stays in one: it may have a password, and all users can see arguments.
+        lines = [
+            shlex.join(each.words()) if each.name else each.value
+            for each in given
+            if each.place == "file"
+        ]
+        arguments = [word for each in given if each.place == "argument" for word in each.words()]
+        with tempfile.TemporaryDirectory(dir=self._folder) as private:
+            requirements = Path(private, "requirements.txt")
+            requirements.write_text("\n".join(lines), "utf-8-sig")
+            arguments += ["--no-deps", "--ignore-installed", "--quiet", "--no-input"]
+            arguments += ["--disable-pip-version-check", "-r", str(requirements), *more]
+            words, environ = pip_process([*self._start, "install", *arguments], self._environ)
+            with (
+                Children() as children,
+                subprocess.Popen(
+                    words, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
+                ) as pip,
+            ):
+                children.add(pip)
+                _, output = pip.communicate()
+        if children.signals:
+            raise Stopped(children.signals[0])
+        if pip.returncode:
+            raise LeftToPip("a build has failed")
+        self.warnings += output.decode(sys.getfilesystemencoding(), "replace")

@@ -1,0 +1,281 @@
+"""The bytecode of installed packages: compiled on all cores, and only once for each wheel.
+
+Compiling is most of the time of `pip install`. What comes out depends on the source and the Python
+alone, but for two things, which are filled in for each environment:
+
+- The header has the time and size of the source. If SOURCE_DATE_EPOCH is set, it has the hash of
+  the source instead (PEP 552). The workers write that form.
+- The code names the path of its source. The workers compile with a placeholder.
+
+So the files are those that pip writes, with one exception: pip 26.3 cannot load codecs while it
+installs, and skips sources in rare encodings such as Big5.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import marshal
+import os
+import re
+import shutil
+import struct
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Self, TypeVar
+
+from dpip.base.safe_path import with_safe_path
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from pathlib import Path
+
+    from dpip.features.install.environment import PythonFacts
+    from dpip.store.bytecode import BytecodeStore
+
+Item = TypeVar("Item")
+RECORD, LEGACY_RECORD = "*.dist-info/RECORD", "*.egg-info/installed-files.txt"
+MAX_WORKERS = 32
+BYTES_PER_TASK = 2**17
+"""Source code that takes longer to compile than a worker to start."""
+_WORKER = """
+import gc, importlib.util, marshal, sys, warnings
+warnings.simplefilter("ignore")
+gc.disable()
+
+def compiled(path, name):
+    with open(path, "rb") as file:
+        source = file.read()
+    try:
+        code = compile(source, name, "exec", dont_inherit=True)
+    except MemoryError:
+        raise
+    except Exception:
+        return b""
+    header = importlib.util.MAGIC_NUMBER + b"\\3\\0\\0\\0" + importlib.util.source_hash(source)
+    return header + marshal.dumps(code)
+
+while sys.stdin.buffer.peek():
+    name, paths = marshal.load(sys.stdin.buffer)
+    marshal.dump([compiled(path, name) for path in paths], sys.stdout.buffer, 2)
+    sys.stdout.buffer.flush()
+"""
+"""Answers a list of paths with their bytecode, which is empty for a source with an error."""
+
+
+class InstalledFiles:
+    """The list of the files of one distribution, which are below the folder `root`.
+
+    If they are going to be moved, `final_root` is where to. Raises OSError, ValueError, csv.Error.
+    """
+
+    def __init__(self, record: Path, root: Path, final_root: Path | None = None) -> None:
+        self._record = record
+        self._is_legacy = not record.match(RECORD)
+        self._root = os.path.join(root, "")
+        self._final_root = os.path.join(final_root or root, "")
+        self.base = str(record.parent if self._is_legacy else record.parent.parent)
+        """The folder that the names in the list are relative to."""
+        with record.open(encoding="utf-8", newline="") as file:
+            lines = [[line] for line in file.read().splitlines()] if self._is_legacy else None
+            self._rows = lines or [row for row in csv.reader(file) if row]
+
+    def path(self, name: str) -> str:
+        """Return where the file with a name in the list is."""
+        return os.path.normpath(f"{self.base}/{name}")
+
+    def final_path(self, name: str) -> str:
+        """Return where it is going to be. As in pip's bytecode, a `..` in the name stays."""
+        base = self._final_root + self.base.removeprefix(self._root)
+        return os.path.join(base, name)
+
+    def sources(self) -> dict[str, os.stat_result]:
+        """Return the Python files by their names, but not the scripts that were generated."""
+        entry_points = self._record.with_name("entry_points.txt")
+        text = entry_points.read_text("utf-8", "replace") if entry_points.is_file() else ""
+        scripts = set(re.findall(r"(?m)^(\S+\.py) *=", text))
+        found = {}
+        for name in (row[0] for row in self._rows if row[0].endswith(".py")):
+            is_generated = name.startswith("../../") and name.rpartition("/")[2] in scripts
+            # pip keeps any row of a wheel's RECORD, also one that leads out of the environment.
+            if not is_generated and (path := self.path(name)).startswith(self._root):
+                with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+                    found[name] = os.stat(path)
+        return found
+
+    def add(self, name: str) -> None:
+        """Add a file that has no hash."""
+        self._rows.append([name, "", ""])
+
+    def delete_metadata(self, filename: str) -> None:
+        """Delete a file beside the list, if it exists, and its row."""
+        self._record.with_name(filename).unlink(missing_ok=True)
+        name = f"{self._record.parent.name}/{filename}"
+        self._rows = [row for row in self._rows if row[0] != name]
+
+    def save(self) -> None:
+        """Write the list."""
+        partial = self._record.with_name(f"{self._record.name}.tmp")
+        try:
+            with partial.open("w", encoding="utf-8", newline="") as file:
+                if self._is_legacy:
+                    file.writelines(f"{row[0]}\n" for row in sorted(self._rows))
+                else:
+                    csv.writer(file).writerows(sorted(self._rows))
+            shutil.copymode(self._record, partial)
+            partial.replace(self._record)
+        finally:
+            partial.unlink(missing_ok=True)
+
+
+class Compiler:
+    """Compiles for one Python, in processes that end with its `with` block."""
+
+    def __init__(
+        self, python: PythonFacts, environ: Mapping[str, str], store: BytecodeStore | None = None
+    ) -> None:
+        assert python.compiler is not None
+        self._facts = python.compiler
+        self._environ = environ
+        self._store = store
+        # Without -S, Python would run the .pth files that were just installed.
+        self._command = [python.executable, "-S", *with_safe_path("", "-c", _WORKER)[1:]]
+        cores = min(_cores(), MAX_WORKERS)
+        self._tasks = ThreadPoolExecutor(cores)
+        """Each of its threads has one worker."""
+        self._of_thread: dict[int, subprocess.Popen[bytes]] = {}
+        self._callers = ThreadPoolExecutor(cores + 1)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Drop the work that has not begun, and wait until nothing is written any more."""
+        self._callers.shutdown(wait=False, cancel_futures=True)
+        self._tasks.shutdown(cancel_futures=True)
+        self._callers.shutdown()
+        for worker in self._of_thread.values():
+            with contextlib.suppress(OSError), worker:
+                worker.kill()
+
+    def for_each(self, items: Iterable[Item], call: Callable[[Item], object]) -> None:
+        """Call a function that uses `compile`, in enough threads to keep all workers busy."""
+        list(self._callers.map(call, items))
+
+    def compile(self, files: InstalledFiles, wheel: str = "") -> None:
+        """Write the bytecode of a distribution, and add it to its list of files. Raises OSError.
+
+        `wheel` is the SHA-256 of the wheel that it is from, if it should be kept in the store.
+        """
+        sources = files.sources()
+        if not sources:
+            return
+        # No source can contain the hash of its own wheel.
+        placeholder = wheel or os.urandom(32).hex()
+        store = self._store if wheel else None
+        compiled = store.get(wheel, self._facts.identity) if store else {}
+        missing = {name: status.st_size for name, status in sources.items() if name not in compiled}
+        tasks = [
+            (names, self._tasks.submit(self._ask_worker, placeholder, [*map(files.path, names)]))
+            for names in _in_portions(missing)
+        ]
+        for names, task in tasks:
+            compiled.update(zip(names, task.result(), strict=True))
+        # The first line of a script names its environment, so its hash is no good elsewhere.
+        lasting = {name: code for name, code in compiled.items() if not name.startswith("../")}
+        if store and not lasting.keys().isdisjoint(missing):
+            store.put(wheel, self._facts.identity, lasting)
+        try:
+            self._write(files, sources, compiled, placeholder)
+        finally:
+            files.save()
+
+    def _write(
+        self,
+        files: InstalledFiles,
+        sources: Mapping[str, os.stat_result],
+        compiled: Mapping[str, bytes],
+        placeholder: str,
+    ) -> None:
+        folders = set()
+        for name, status in sources.items():
+            if not (code := compiled[name]):
+                continue
+            code = _with_path(code, placeholder, files.final_path(name))
+            if not self._environ.get("SOURCE_DATE_EPOCH"):
+                stamp = int(status.st_mtime) & 0xFFFFFFFF, status.st_size & 0xFFFFFFFF
+                code = code[:4] + struct.pack("<III", 0, *stamp) + code[16:]
+            parent, slash, filename = name.rpartition("/")
+            folder = f"{parent}{slash}__pycache__"
+            if folder not in folders:
+                os.makedirs(files.path(folder), exist_ok=True)
+                folders.add(folder)
+            target = f"{folder}/{filename.removesuffix('.py')}{self._facts.suffix}"
+            _write_whole(files.path(target), code)
+            files.add(target)
+
+    def _ask_worker(self, placeholder: str, paths: list[str]) -> list[bytes]:
+        if (worker := self._of_thread.get(threading.get_ident())) is None:
+            worker = self._of_thread[threading.get_ident()] = subprocess.Popen(
+                self._command, env=self._environ,
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+            )  # fmt: skip
+        assert worker.stdin is not None
+        assert worker.stdout is not None
+        try:
+            # Every Python reads version 2 of the format.
+            marshal.dump((placeholder, paths), worker.stdin, 2)
+            worker.stdin.flush()
+            found: list[bytes] = marshal.load(worker.stdout)
+        except (EOFError, BrokenPipeError):
+            raise ChildProcessError("Python has failed") from None
+        return found
+
+
+def _in_portions(sizes: Mapping[str, int]) -> Iterator[list[str]]:
+    names, total = [], 0
+    for name, size in sizes.items():
+        names.append(name)
+        total += size
+        if total >= BYTES_PER_TASK:
+            yield names
+            names, total = [], 0
+    if names:
+        yield names
+
+
+def _with_path(code: bytes, placeholder: str, path: str) -> bytes:
+    """Return bytecode that names `path` as its source.
+
+    `marshal` writes the name once: a type, a length, and the text. All else refers to it by number,
+    so its length may change. The high bit of the type says that it has a number.
+    """
+    before, found, after = code.partition(placeholder.encode())
+    if not found:
+        # Then the name is wrong in the file only: Python corrects it when it imports the module.
+        return code
+    text = path.encode("utf-8", "surrogatepass")
+    has_number, is_interned = before[-2] & 0x80, before[-2] & 0x7F == ord("Z")
+    if path.isascii() and len(text) < 256:
+        return before[:-1] + bytes([len(text)]) + text + after
+    kind = has_number | ord("t" if is_interned else "u")
+    return before[:-2] + struct.pack("<BI", kind, len(text)) + text + after
+
+
+def _write_whole(path: str, data: bytes) -> None:
+    """Write a file, or leave none: Python cannot import a module whose bytecode is cut off."""
+    try:
+        with open(path, "wb", 0) as file:
+            view = memoryview(data)
+            while view:
+                view = view[file.write(view) :]
+    except OSError:
+        with contextlib.suppress(OSError):
+            os.unlink(path)
+        raise
+
+
+def _cores() -> int:
+    affinity = getattr(os, "sched_getaffinity", None)
+    return len(affinity(0)) if affinity else os.cpu_count() or 1

@@ -1,0 +1,74 @@
+"""Whether dpip handles a command at all, from its options and its environment.
+
+Each function returns if dpip does, and else raises LeftToPip with the reason. Two more questions
+can only be answered later: whether pip's choice of files is certain
+(`resolver/search/like_pip.py`), and whether the wheels are ordinary ones (`wheels.py`).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.urls import origin
+from dpip.features.install.options import FOR_INDEXES, FOR_TAGS, HANDLED, LeftToPip
+
+if TYPE_CHECKING:
+    from dpip.features.install.environment import PipFacts, PythonFacts
+    from dpip.features.install.options import PipOptions
+
+OLDEST_PIP, NEWEST_PIP = (23, 0), (26, 3)
+"""The releases that the tests compare dpip with. A newer one may have other defaults."""
+OLDEST_PYTHON = (3, 10)
+"""Before it, pip asks distutils where to install, which has configuration files of its own."""
+_IN_FILES = frozenset({*FOR_INDEXES, "require-hashes"})
+_LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
+
+
+def check_options(options: PipOptions) -> None:
+    """Check that dpip obeys each option, wherever it is given."""
+    for each in options.given:
+        shown = f"the setting {each.name}" if each.place == "setting" else f"--{each.name}"
+        is_off = each.is_known and not each.value and len(each.words()) == 1
+        if not each.name or is_off:
+            continue
+        is_handled = each.name in (_IN_FILES if each.place == "file" else HANDLED[options.command])
+        # The probe has worked out the tags before the settings were read, and a pip that builds
+        # something would install what the settings require.
+        is_misplaced = each.place == "setting" and each.name in {
+            *FOR_TAGS,
+            "requirement",
+            "editable",
+        }
+        if not is_handled or is_misplaced:
+            raise LeftToPip(f"dpip does not handle {shown}")
+        if not each.has_known_value:
+            raise LeftToPip(f"dpip does not handle this value of {shown}")
+
+
+def check_environment(options: PipOptions, python: PythonFacts, pip: PipFacts) -> None:
+    """Check that dpip knows the pip, and for an install the environment."""
+    if not OLDEST_PIP <= pip.release <= NEWEST_PIP:
+        raise LeftToPip(f"dpip does not know pip {pip.version}")
+    if options.command == "download" and not options.get("require-virtualenv"):
+        return
+    if python.layout is None:
+        raise LeftToPip("the target is not a plain, writable virtual environment")
+    if python.version < OLDEST_PYTHON or python.compiler is None:
+        raise LeftToPip("the Python is not CPython 3.10 or later, or keeps its bytecode elsewhere")
+
+
+def check_sources(options: PipOptions, pip: PipFacts) -> None:
+    """Check that pip would read each index, and would accept the options for other platforms."""
+    trusting = ConnectionSettings().trusting(options.values("trusted-host"))
+    remote_links = [url for url in options.values("find-links") if url.startswith("http")]
+    for url in (*options.indexes(pip.default_index), *remote_links):
+        scheme, host, _ = origin(url)
+        is_exempt = scheme == "http" and (host in _LOOPBACK or trusting.is_trusted(url))
+        if scheme != "https" and not is_exempt:
+            raise LeftToPip("an index is neither HTTPS nor a trusted host")
+    only_binary = [each.value for each in options.given if each.name == "only-binary"]
+    in_files = any(each.name == "only-binary" and each.place == "file" for each in options.given)
+    is_without_builds = options.get("no-deps") or (set(only_binary) == {":all:"} and not in_files)
+    if any(map(options.get, FOR_TAGS)) and not is_without_builds:
+        raise LeftToPip("another platform needs --only-binary :all: or --no-deps")

@@ -1,0 +1,148 @@
+"""What the user's Python and its pip are like: their paths, tags and settings."""
+
+from __future__ import annotations
+
+import configparser
+import json
+import os
+import re
+import subprocess
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.http.pip_config import pip_of
+from dpip.base.safe_path import with_safe_path
+from dpip.features.install.options import LeftToPip
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from dpip.features.install.options import PipOptions
+
+
+class PipFacts(msgspec.Struct, frozen=True):
+    """The pip that would run."""
+
+    version: str
+    folder: str
+    default_index: str
+    tags: list[str]
+    """The compatible wheel tags, the best first."""
+    markers: dict[str, str]
+    global_files: list[str]
+    user_files: list[str]
+    site_file: str
+
+    @property
+    def release(self) -> tuple[int, ...]:
+        """The first two numbers of the version."""
+        return tuple(map(int, re.findall(r"\d+", self.version)[:2]))
+
+
+class CompilerFacts(msgspec.Struct, frozen=True):
+    """How a Python compiles."""
+
+    suffix: str
+    """Of its files, such as ".cpython-312.pyc"."""
+    identity: str
+    """Equal for Pythons that make the same bytecode."""
+
+
+class PythonFacts(msgspec.Struct, frozen=True):
+    """The Python that pip would work on. The functions of `probe.py` say when a field is None."""
+
+    executable: str
+    version: tuple[int, int, int]
+    prefix: str
+    path: list[str]
+    """Where it imports from."""
+    sites: dict[str, str]
+    """The folders into which pip may install, each with the one that all such files are below."""
+    layout: tuple[str, str] | None
+    compiler: CompilerFacts | None
+    pip: PipFacts | None
+
+
+class PipCommand:
+    """`PYTHON -m pip [--python TARGET] ARGUMENTS`, taken apart."""
+
+    def __init__(self, words: Sequence[str]) -> None:
+        self.start, self.arguments = list(words[:3]), list(words[3:])
+        self.python = Path(words[0])
+        self.pip_folder = ""
+        """The folder that has pip, if `python` is not the one that pip belongs to."""
+        if len(words) > 4 and words[3] == "--python" and Path(words[4]).is_file():
+            own = find_spec("pip") if words[0] == sys.executable else None
+            pip = Path(own.origin).parent if own and own.origin else pip_of(self.python)
+            if pip is not None:
+                self.start, self.arguments = list(words[:5]), list(words[5:])
+                self.python, self.pip_folder = Path(words[4]).absolute(), str(pip.parent)
+
+
+class Probe:
+    """Runs `probe.py`. The command can go on importing its modules meanwhile."""
+
+    def __init__(
+        self, command: PipCommand, options: PipOptions, environ: Mapping[str, str]
+    ) -> None:
+        tags = {
+            "version": "".join(map(str, python_version(options)[:2])) or None,
+            "platforms": options.values("platform") or None,
+            "impl": options.get("implementation") or None,
+            "abis": options.values("abi") or None,
+        }
+        question = json.dumps({"pip": command.pip_folder, "tags": json.dumps(tags)})
+        code = Path(__file__).with_name("probe.py").read_text("utf-8") + "\nmain()"
+        self._process = subprocess.Popen(
+            with_safe_path(command.python, "-c", code, question),
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+            env=environ,
+        )  # fmt: skip
+
+    def answer(self) -> PythonFacts:
+        """Wait for the answer. Raises LeftToPip."""
+        output, _ = self._process.communicate()
+        try:
+            # Unlike msgspec, `json` reads paths that are not valid Unicode.
+            return msgspec.convert(json.loads(output.rpartition(b"\n")[2]), PythonFacts)
+        except ValueError:
+            raise LeftToPip("dpip cannot examine this Python") from None
+
+
+def python_version(options: PipOptions) -> tuple[int, ...]:
+    """Return the three numbers of `--python-version`, which may be 312 or 3.12; else none."""
+    found = re.fullmatch(r"(3)\.?(\d\d?)(?:\.(\d\d?))?", options.get("python-version"))
+    return tuple(map(int, found.groups("0"))) if found else ()
+
+
+def read_settings(command: str, pip: PipFacts, environ: Mapping[str, str]) -> list[dict[str, str]]:
+    """Return what pip has in `[global]`, in the command's section, and in variables.
+
+    The order of the files is that of pip's manual. Raises LeftToPip.
+    """
+    named = environ.get("PIP_CONFIG_FILE", "")
+    user_files = [] if named and Path(named).exists() else pip.user_files
+    paths = [] if named == os.devnull else [*pip.global_files, *user_files, pip.site_file, named]
+    sections: dict[str, dict[str, str]] = {"global": {}, command: {}}
+    for path in paths:
+        file = configparser.RawConfigParser()
+        try:
+            file.read(path)
+        except (ValueError, configparser.Error):
+            raise LeftToPip(f"dpip cannot read {path}") from None
+        for name in filter(file.has_section, sections):
+            sections[name].update((_option_name(key), value) for key, value in file.items(name))
+    variables = {
+        _option_name(name.removeprefix("PIP_")): value
+        for name, value in environ.items()
+        if name.startswith("PIP_")
+    }
+    return [*sections.values(), variables]
+
+
+def _option_name(key: str) -> str:
+    return key.lower().replace("_", "-").removeprefix("--")

@@ -1,0 +1,384 @@
+"""dpip's way: it chooses, downloads and installs what pip would have, without pip.
+
+1. Read what is wanted (`requirements.py`) and what is installed (`distributions.py`).
+2. Have pip build what is given as a path or a URL (`builds.py`).
+3. Find the files that pip would choose, download them and check their hashes (`fetching.py`).
+4. Check that the wheels are ordinary ones (`wheels.py`).
+5. Unpack and compile each in a folder of its own (`bytecode.py`).
+6. Move everything into place (`staging.py`), and say what pip would say (`messages.py`).
+
+Nothing is changed or printed before the last step. So any step may find that pip has to do the job,
+and every error means just that. The one exception is a full disk, where pip would stop half-way.
+"""
+
+from __future__ import annotations
+
+import csv
+import errno
+import os
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip import settings
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import local_path
+from dpip.base.units import counted, format_duration
+from dpip.cli.streams import print_summary
+from dpip.features.install import decision, messages, spelling
+from dpip.features.install.builds import PipBuilds, archive_requirement
+from dpip.features.install.bytecode import Compiler, InstalledFiles
+from dpip.features.install.distributions import installed_in
+from dpip.features.install.environment import python_version
+from dpip.features.install.fetching import PipFetcher, progress
+from dpip.features.install.options import FOR_TAGS, LeftToPip
+from dpip.features.install.requirements import WantedPackages
+from dpip.features.install.staging import commit, staging
+from dpip.features.install.wheels import PipScripts, read_wheel
+from dpip.resolver.bootstrap import wheel_install
+from dpip.resolver.errors import CannotWrite
+from dpip.resolver.formats.requirements_txt import apply_names
+from dpip.resolver.installing import PipMayDiffer, PipRequest, admits
+from dpip.resolver.search.facts import Requirement
+from dpip.simple.filenames import release_of
+from dpip.store.bytecode import BytecodeStore
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from dpip.features.install.distributions import PackageMetadata
+    from dpip.features.install.environment import PipCommand, PipFacts, PythonFacts
+    from dpip.features.install.options import PipOptions
+    from dpip.resolver import UserRequirement
+    from dpip.resolver.installing import PipChoice
+    from dpip.resolver.search.facts import CandidateFile, Dependencies
+
+FIRST_PIP_WITH_HASHES_FOR_EXTRAS = (23, 3)
+FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP = (25, 3)
+_NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+_DOUBTS = (PipMayDiffer, wheel_install.BadWheel, ValueError, csv.Error, *wheel_install.ZIP_ERRORS)
+
+
+def run(
+    command: PipCommand,
+    options: PipOptions,
+    python: PythonFacts,
+    pip: PipFacts,
+    environ: Mapping[str, str],
+) -> None:
+    """Do the job of a command that `decision.py` has accepted. Raises LeftToPip, CannotWrite."""
+    began = time.monotonic()
+    is_install = options.command == "install"
+    target = Path(python.prefix if is_install else options.get("dest", ".")).expanduser()
+    no_space = CannotWrite(f"no space left in {target}", hint="free some; nothing was changed")
+    try:
+        wanted = WantedPackages(options, pip, environ)
+        decision.check_options(wanted.options)
+        decision.check_sources(wanted.options, pip)
+        target.mkdir(parents=True, exist_ok=True)
+        with staging(target) as folder:
+            builds = PipBuilds(command, wanted.options, environ, folder)
+            job = _Job(wanted, python, pip, environ, builds=builds, folder=folder)
+            count = job.install() if is_install else job.download(target)
+    except wheel_install.WheelTooLarge:
+        raise no_space from None
+    except OSError as error:
+        if error.errno in _NO_SPACE:
+            raise no_space from None
+        raise LeftToPip(str(error)) from None
+    except DpipError as error:
+        raise LeftToPip(error.message) from None
+    except _DOUBTS as error:
+        raise LeftToPip(str(error)) from None
+    for is_warning, line in job.output:
+        if options.verbosity >= (-1 if is_warning else 0) or line.startswith("ERROR"):
+            (sys.stderr if is_warning else sys.stdout).write(f"{line}\n")
+    if count and options.verbosity >= 0:
+        done = f"{options.command.title()}ed {counted(count, 'package')}"
+        print_summary(f"{done} in {format_duration(time.monotonic() - began)}")
+
+
+class _Job:
+    """The steps of one command, which work in the staging `folder`."""
+
+    def __init__(
+        self,
+        wanted: WantedPackages,
+        python: PythonFacts,
+        pip: PipFacts,
+        environ: Mapping[str, str],
+        *,
+        builds: PipBuilds,
+        folder: Path,
+    ) -> None:
+        self._wanted = wanted
+        self._options = wanted.options
+        self._python = python
+        self._pip = pip
+        self._environ = environ
+        self._builds = builds
+        self._folder = folder
+        self._home = settings.find_home(environ=environ)
+        self._installed: dict[str, PackageMetadata] = {}
+        self._built: dict[str, PackageMetadata] = {}
+        self._packages: dict[str, PackageMetadata] = {}
+        """Those two, and the wheels."""
+        self._with_headers: set[str] = set()
+        self._names: dict[str, list[str]] = {}
+        self.output: list[tuple[bool, str]] = []
+        """The lines to print after success, each with whether it is a warning."""
+
+    def download(self, target: Path) -> int:
+        """Save the files in a folder; return their number."""
+        if self._wanted.direct:
+            raise LeftToPip("a path or a URL is to be downloaded")
+        choices, files = self._fetch(self._wanted.named, have=target)
+        commit([self._folder / "files-chosen"], target)
+        for path, _ in files.values():
+            shown = _from_here(target / path.name)
+            self._say(
+                f"File was already downloaded {shown}"
+                if path.parent == target
+                else f"Saved {shown}"
+            )
+        if choices:
+            self._say(f"Successfully downloaded {' '.join(self._name(each) for each in choices)}")
+        return len(choices)
+
+    def install(self) -> int:
+        """Install what the environment lacks; return the number of packages."""
+        self._installed = installed_in(self._python.path)
+        scripts = PipScripts(self._python.executable, self._pip)
+        choices, wheels = self._fetch([*self._wanted.named, *self._build_direct()])
+        new = {
+            each.record.name: each for each in choices if each.record.name not in self._installed
+        }
+        for choice in (each for each in choices if each.record.name not in new):
+            place = self._installed[choice.record.name].path.parent
+            self._say(
+                f"Requirement already satisfied: {self._as_required(choice)} in {_from_here(place)}"
+                f" ({choice.record.version})"
+            )
+        if not new:
+            return 0
+        if not self._options.get("no-deps") and self._options.get("warn-conflicts", "1"):
+            lines = messages.conflicts(self._packages, new, self._pip.markers)
+            self.output += [(True, "\n".join(lines))] if lines else []
+
+        trees = {name: self._folder / str(number) for number, name in enumerate(wheels)}
+        store, done = BytecodeStore(self._home), list[str]()
+        with (
+            progress(self._options, "installing") as line,
+            Compiler(self._python, self._environ, store) as compiler,
+        ):
+
+            def prepare(name: str) -> None:
+                if name in wheels:
+                    files = self._unpack(new[name], wheels[name][0], trees[name], scripts)
+                else:
+                    files = self._take_built(new[name])
+                if self._options.get("compile", "1"):
+                    compiler.compile(files, wheels[name][1] if name in wheels else "")
+                done.append(name)
+                line.show(len(new), len(done), name)
+
+            # The largest first, so that it does not come last and alone.
+            sizes = {name: path.stat().st_size for name, (path, _) in wheels.items()}
+            compiler.for_each(sorted(new, key=lambda name: -sizes.get(name, 0)), prepare)
+        commit([*trees.values(), *self._builds.trees], Path(self._python.prefix))
+        listed = sorted((self._name(each), each.record.version) for each in new.values())
+        self._say(f"Successfully installed {' '.join(map('-'.join, listed))}")
+        return len(new)
+
+    # Choosing and downloading
+
+    def _fetch(
+        self, requirements: Sequence[UserRequirement], have: Path | None = None
+    ) -> tuple[list[PipChoice], dict[str, tuple[Path, str]]]:
+        """Return pip's choices, and path and SHA-256 of the files that were downloaded for them."""
+        options, is_install = self._options, self._options.command == "install"
+        fetcher = PipFetcher(options, self._pip, self._environ, self._home, self._folder)
+        with closing(fetcher):
+            choices = fetcher.choose(self._request(requirements, fetcher.sources), self._build)
+            # For an install, pip has downloaded the source archives itself.
+            needed = [
+                each
+                for each in choices
+                if each.file and not (is_install and each.file.kind == "sdist")
+            ]
+            files = fetcher.download(needed, self._folder / "files-chosen", have=have)
+        self._packages = self._installed | self._built
+        for name, (path, _) in files.items():
+            if name not in self._built:
+                self._packages[name], has_headers = read_wheel(path, to_install=is_install)
+                self._with_headers |= {name} if has_headers else set()
+
+        lines = self._wanted.lines
+        if self._pip.release < spelling.FIRST_PIP_TO_NORMALIZE_EXTRAS:
+            spelling.check_extras(
+                [*lines, *(each.value for _, each in self._wanted.direct)], choices, self._packages
+            )
+        has_both = options.get("require-hashes") and any(each.extras for each in choices)
+        if has_both and self._pip.release < FIRST_PIP_WITH_HASHES_FOR_EXTRAS:
+            raise LeftToPip("this pip may miss the hashes of a project that has extras")
+        direct = [
+            self._built[each.requirement.name].written.name for each in requirements[len(lines) :]
+        ]
+        self._names = spelling.spellings([*lines, *direct], choices, self._packages)
+        for each in self._wanted.ignored:
+            self._say(f"Ignoring {each.name}: markers '{each.marker}' don't match your environment")
+        warnings = messages.warnings(choices, with_extras=not options.get("no-deps"))
+        self.output += [(True, line) for line in (*self._builds.warnings.splitlines(), *warnings)]
+        return choices, files
+
+    def _request(
+        self, requirements: Sequence[UserRequirement], sources: tuple[str, ...]
+    ) -> PipRequest:
+        options = self._options
+        only_binary: list[str] = []
+        for value in options.values("only-binary"):
+            apply_names(value, only_binary, [])
+        to_upgrade = set(self._installed) if options.get("upgrade") else set()
+        if options.get("upgrade-strategy") != "eager":
+            to_upgrade &= {each.requirement.name for each in requirements}
+        return PipRequest(
+            requirements=tuple(requirements),
+            constraints=tuple(self._wanted.constraints),
+            sources=sources,
+            # Also with --platform: pip evaluates markers for the Python that it runs in.
+            markers=self._pip.markers,
+            python=".".join(map(str, python_version(options) or self._python.version)),
+            tags={tag: rank for rank, tag in enumerate(self._pip.tags)},
+            present={name: each.record for name, each in (self._installed | self._built).items()},
+            to_upgrade=frozenset(to_upgrade),
+            locked=self._wanted.locked,
+            only_binary=frozenset(only_binary),
+            pre=bool(options.get("pre")),
+            prefer_binary=bool(options.get("prefer-binary")),
+            no_dependencies=bool(options.get("no-deps")),
+            require_hashes=bool(options.get("require-hashes")),
+        )
+
+    # What pip builds
+
+    def _build_direct(self) -> list[UserRequirement]:
+        """Have the paths and URLs built; return them as requirements with names."""
+        direct, options = self._wanted.direct, self._options
+        if not direct:
+            return []
+        if options.get("require-hashes") or (options.get("no-deps") and not self._wanted.named):
+            raise LeftToPip("paths or URLs are to be installed with hashes, or alone")
+        # A build takes long, so this is checked beforehand as far as possible.
+        known = {each.direct_url().rstrip("/") for each in self._installed.values()}
+        for wanted, _ in direct:
+            if _place(wanted) in known or wanted.requirement.name in self._installed:
+                raise LeftToPip("a project from a path or a URL is installed already")
+            if wanted.editable and not self._makes_editable_wheel(wanted.requirement.url):
+                raise LeftToPip("an editable project is a repository, or has no pyproject.toml")
+        with progress(options, "building"):
+            built = self._builds.install([given for _, given in direct], self._layout().site)
+        if replaced := built.keys() & self._installed.keys():
+            raise LeftToPip(f"{min(replaced)} has to be replaced")
+        self._built |= built
+        by_place = {each.direct_url().rstrip("/"): name for name, each in built.items()}
+        found = []
+        for wanted, _ in direct:
+            only = min(built) if len(built) == 1 else ""
+            name = only or wanted.requirement.name or by_place.get(_place(wanted), "")
+            if name not in built:
+                raise LeftToPip("dpip cannot tell which package was built from which path")
+            named = Requirement(name, extras=wanted.requirement.extras)
+            found.append(replace(wanted, requirement=named))
+        return found
+
+    def _makes_editable_wheel(self, url: str) -> bool:
+        """Otherwise pip clones into the environment, or runs `setup.py develop`."""
+        if not url.startswith("file:"):
+            return False
+        is_new = self._pip.release >= FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP
+        return is_new or (local_path(url.partition("#")[0]) / "pyproject.toml").is_file()
+
+    def _build(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, Dependencies]:
+        """Have source archives from an index built; return their dependencies."""
+        options = self._options
+        releases = {file: release for file in files if (release := release_of(file.filename))}
+        lacks_hash = options.get("require-hashes") and not all(file.sha256 for file in files)
+        if len(releases) != len(files) or lacks_hash or any(map(options.get, FOR_TAGS)):
+            raise LeftToPip(f"dpip cannot have {files[0].filename} built")
+        wanted = [archive_requirement(name, file) for file, (name, _) in releases.items()]
+        with progress(options, "building"):
+            if options.command == "install":
+                self._built |= self._builds.install(wanted, self._layout().site)
+            else:
+                self._built |= self._builds.describe(wanted)
+        for file, (name, version) in releases.items():
+            built = self._built.get(name)
+            if not built or not admits(Requirement(name, f"=={version}"), built.record.version):
+                raise LeftToPip(f"{file.filename} has another name or version inside")
+        return {file: self._built[name].record for file, (name, _) in releases.items()}
+
+    # Installing
+
+    def _layout(self, name: str = "") -> wheel_install.Layout:
+        assert self._python.layout is not None, "`decision.py` has checked it"
+        major, minor, _ = self._python.version
+        return wheel_install.Layout(
+            *self._python.layout, f"include/site/python{major}.{minor}/{name}"
+        )
+
+    def _unpack(
+        self, choice: PipChoice, wheel: Path, tree: Path, scripts: PipScripts
+    ) -> InstalledFiles:
+        name = choice.record.name
+        if name in self._with_headers and len(set(self._names[name])) > 1:
+            raise LeftToPip(
+                f"the folder for the headers of {name} depends on the order of pip's work"
+            )
+        layout = self._layout(self._name(choice))
+        tree.mkdir()
+        wheel_install.install(
+            str(wheel), str(tree), scripts, layout, is_requested=bool(choice.by_user)
+        )
+        (record,) = (tree / layout.site).glob("*.dist-info/RECORD")
+        return InstalledFiles(record, tree, Path(self._python.prefix))
+
+    def _take_built(self, choice: PipChoice) -> InstalledFiles:
+        info = self._built[choice.record.name].path
+        tree = next(each for each in self._builds.trees if info.is_relative_to(each))
+        files = InstalledFiles(info / "RECORD", tree, Path(self._python.prefix))
+        if choice.file is not None:
+            # It is from an index. Only dpip has asked for it by its URL.
+            files.delete_metadata("direct_url.json")
+            if not choice.by_user:
+                files.delete_metadata("REQUESTED")
+            files.save()
+        return files
+
+    # Messages
+
+    def _name(self, choice: PipChoice) -> str:
+        return self._names[choice.record.name][0]
+
+    def _as_required(self, choice: PipChoice) -> str:
+        specifier = choice.by_user[0].requirement.specifier if choice.by_user else ""
+        return self._name(choice) + specifier
+
+    def _say(self, line: str) -> None:
+        self.output.append((False, line))
+
+
+def _place(wanted: UserRequirement) -> str:
+    """Return the URL of a direct reference, as pip writes it into `direct_url.json`."""
+    return wanted.requirement.url.partition("#")[0].rstrip("/")
+
+
+def _from_here(path: Path) -> str:
+    """Return a path as pip shows it."""
+    absolute = path.absolute()
+    if absolute.is_relative_to(Path.cwd()):
+        return f".{os.sep}{absolute.relative_to(Path.cwd())}"
+    return str(absolute)

@@ -1,0 +1,148 @@
+"""Finds and downloads the files that pip would choose, in parallel, behind pip's own proxy.
+
+To the proxy and the node, this client is pip: it has pip's indexes, logins and User-Agent. So it
+gets the pages that pip would get, under the same rules. It makes no second attempt and asks no
+keyring. Whatever fails is left to pip, which has its own ways to go on, and its own words.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from typing import TYPE_CHECKING
+from urllib.parse import unquote, urlsplit
+
+from msgspec.structs import replace
+
+from dpip import __version__
+from dpip.base.cache_directory import FILE_NAME
+from dpip.base.http.connection_settings import from_environment
+from dpip.base.http.transport import Transport
+from dpip.base.http.urls import local_path
+from dpip.base.threads import in_parallel
+from dpip.cli.output import Progress
+from dpip.features.install.options import LeftToPip
+from dpip.home import Home
+from dpip.resolver import IndexConfig, Pin, ProxyKind, ResolveCache, Resolver
+from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of
+from dpip.resolver.search.facts import FactRequest
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from pathlib import Path
+
+    from dpip.features.install.environment import PipFacts
+    from dpip.features.install.options import PipOptions
+    from dpip.resolver.installing import PipChoice, PipRequest
+    from dpip.resolver.search.facts import CandidateFile, Dependencies
+
+    Build = Callable[[Sequence[CandidateFile]], Mapping[CandidateFile, Dependencies]]
+
+PIP_TIMEOUT = "15"
+"""pip's default, in seconds."""
+
+
+def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Progress:
+    """Return a progress line, which only a terminal shows."""
+    is_off = options.verbosity < 0 or options.get("progress-bar") == "off"
+    return Progress(label, unit="B" if is_bytes else "", quiet=is_off)
+
+
+class PipFetcher:
+    """The requests of one command. Close it after use. Raises LeftToPip and DpipError.
+
+    `environ` has the proxy. Files go to `folder`, and parsed pages and metadata stay in the `home`.
+    """
+
+    def __init__(
+        self,
+        options: PipOptions,
+        pip: PipFacts,
+        environ: Mapping[str, str],
+        home: Path,
+        folder: Path,
+    ) -> None:
+        self._options = options
+        indexes, links = options.indexes(pip.default_index), options.values("find-links")
+        for place in links:
+            if "://" not in place.removeprefix("file://") and any(local_path(place).glob("*.htm*")):
+                raise LeftToPip("a folder of --find-links has pages")
+        self.sources = ("",) * bool(links) + tuple(indexes)
+        connection = from_environment(environ)._replace(
+            # Each of the variables names a file with the proxy's certificate. This one is pip's.
+            certificates=(options.get("cert") or environ["REQUESTS_CA_BUNDLE"],),
+            client_certificate=options.get("client-cert"),
+            trusted_hosts=tuple(options.values("trusted-host")),
+        )
+        transport = Transport(
+            indexes, connection, timeout=float(options.get("timeout", PIP_TIMEOUT)), attempts=1,
+            use_keyring=False, user_agent=f"pip/{pip.version} dpip/{__version__}",
+        )  # fmt: skip
+        # Each index is asked by name, see `page_key`. As with pip, it must confirm each page.
+        config = IndexConfig(
+            (), tuple(links), refresh=True, proxy=ProxyKind.FILTER, may_build=False
+        )
+        cache = ResolveCache(Home(home).resolver_cache / FILE_NAME, warn=lambda _line: None)
+        self._resolving = progress(options, "resolving")
+        self._resolver = Resolver(
+            config, cache, folder, time.time(), self._resolving.show, transport=transport
+        )
+
+    def close(self) -> None:
+        """Stop all requests."""
+        self._resolver.close()
+
+    def choose(self, request: PipRequest, build: Build) -> list[PipChoice]:
+        """Return pip's choices. `build` gives the dependencies of source archives."""
+        search = PipSearch(request, self._resolver.facts)
+        with self._resolving:
+            # A lock file offers no metadata, and its wheels are needed whole in any case.
+            locked = [file for name, file in request.locked.items() if name not in request.present]
+            get = self._resolver.downloads.get
+            wheels = [file for file in locked if file.kind == "wheel"]
+            in_parallel([partial(get, x.url, x.filename, x.sha256) for x in wheels], MAX_TRANSFERS)
+            while isinstance(found := search.run(), FactRequest):
+                if found.metadata and found.metadata[0].kind == "sdist":
+                    search.built.update(build(found.metadata))
+                else:
+                    self._resolver.facts.fetch(found)
+        for file in (choice.file for choice in found if choice.file):
+            if unquote(urlsplit(file.url).path).rpartition("/")[2] != file.filename:
+                # pip goes by the URL.
+                raise LeftToPip(f"the URL of {file.filename} has another name")
+        return found
+
+    def download(
+        self, choices: Sequence[PipChoice], folder: Path, *, have: Path | None = None
+    ) -> dict[str, tuple[Path, str]]:
+        """Download and verify the files of choices; return path and SHA-256 by project.
+
+        Those that are in the folder `have` already stay there.
+        """
+        files = in_parallel([partial(self._with_hash, each) for each in choices], MAX_TRANSFERS)
+        found, pins = {}, []
+        for choice, file in zip(choices, files, strict=True):
+            name, sha256 = choice.record.name, file.sha256 or ""
+            found[name] = folder / file.filename, sha256
+            if have is None or not (have / file.filename).exists():
+                pins.append(Pin(name, choice.record.version, file, (file,), choice.record, file))
+            elif hash_of(have / file.filename) == sha256:
+                found[name] = have / file.filename, sha256
+            else:
+                raise LeftToPip(f"the folder has another {file.filename}")
+        # The largest first, so that it does not come last and alone.
+        pins.sort(key=lambda pin: pin.file.size or 0, reverse=True)
+        with progress(self._options, "downloading", is_bytes=True) as line:
+            self._resolver.download(pins, folder, line.show)
+        return found
+
+    def _with_hash(self, choice: PipChoice) -> CandidateFile:
+        """Return a file with its SHA-256, which takes a download if its page has none."""
+        assert choice.file is not None
+        file = replace(choice.file, url=choice.file.url.partition("#")[0])
+        if file.sha256 is None:
+            file = self._resolver.downloads.hashed(file, keep=True)
+        allowed = [each for given in choice.by_user for each in given.hashes]
+        if allowed and f"sha256:{file.sha256}" not in allowed:
+            raise LeftToPip(f"{file.filename} has none of the required hashes")
+        return file

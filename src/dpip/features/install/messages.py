@@ -1,0 +1,63 @@
+"""What pip says about a result, in pip's words: people and scripts look for them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.base.http.urls import without_credentials
+from dpip.resolver.installing import admits, applies, parse_dependency
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping, Sequence
+
+    from dpip.features.install.distributions import PackageMetadata
+    from dpip.resolver.installing import PipChoice
+
+CONFLICTS = (
+    "ERROR: pip's dependency resolver does not currently take into account all the packages that"
+    " are installed. This behaviour is the source of the following dependency conflicts."
+)
+
+
+def warnings(choices: Sequence[PipChoice], *, with_extras: bool) -> Iterator[str]:
+    """Yield the warnings about extras that do not exist, and about yanked files."""
+    for choice in choices:
+        name, version, file = choice.record.name, choice.record.version, choice.file
+        for extra in sorted(choice.extras.difference(choice.record.extras)) if with_extras else ():
+            yield f"WARNING: {name} {version} does not provide the extra '{extra}'"
+        if file is not None and file.yanked is not None:
+            yield (
+                "WARNING: The candidate selected for download or install is a yanked version:"
+                f" {name!r} candidate (version {version} at {without_credentials(file.url)})\n"
+                f"Reason for being yanked: {file.yanked or '<none given>'}"
+            )
+
+
+def conflicts(
+    packages: Mapping[str, PackageMetadata], new: Collection[str], markers: Mapping[str, str]
+) -> list[str]:
+    """Return pip's complaint about installed packages that require a `new` one, if it has any.
+
+    `packages` are all that the environment has afterwards. Raises PipMayDiffer.
+    """
+    missing, incompatible = [], []
+    for name, package in packages.items():
+        if name in new or not any(each.name in new for each in package.record.requires):
+            continue
+        lines = {parse_dependency(line): line for line in package.written.requires_dist}
+        required = [each for each in lines if applies(each, markers, ())]
+        if not any(each.name in new for each in required):
+            continue
+        for each in sorted(required, key=str):
+            other = packages.get(each.name)
+            if other is not None and admits(each, other.record.version):
+                continue
+            from packaging.requirements import Requirement  # noqa: PLC0415 - slow, rarely needed
+
+            start = f"{name} {package.record.version} requires {Requirement(lines[each])}"
+            if other is None:
+                missing.append(f"{start}, which is not installed.")
+            else:
+                has = f"{each.name} {other.record.version}"
+                incompatible.append(f"{start}, but you have {has} which is incompatible.")
+    return [CONFLICTS, *missing, *incompatible] if missing or incompatible else []

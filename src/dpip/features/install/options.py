@@ -1,0 +1,203 @@
+"""The options of `pip install` and `pip download`, and which of them dpip obeys.
+
+pip gains options, and any of them may change what it installs. So these lists say what is known.
+An option that is in none of them, or is abbreviated, may mean anything, and only pip can tell.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+
+def _names(text: str) -> dict[str, bool]:
+    """Return for each name whether the option takes a value, which a final `=` stands for."""
+    return {word.removesuffix("="): word.endswith("=") for word in text.split()}
+
+
+FOR_INDEXES = _names(
+    "index-url= extra-index-url= no-index find-links= trusted-host= only-binary= prefer-binary pre"
+)
+FOR_BUILDS = FOR_INDEXES | _names(
+    "no-build-isolation use-pep517 cache-dir= no-cache-dir"
+    " cert= client-cert= proxy= keyring-provider= timeout= retries="
+)
+"""What pip is told when it builds something for dpip."""
+_COMMON = FOR_BUILDS | _names(
+    "requirement= constraint= no-deps require-hashes require-virtualenv quiet verbose progress-bar="
+    " no-input no-color disable-pip-version-check no-python-version-warning exists-action="
+)
+FOR_TAGS = _names("platform= python-version= implementation= abi=")
+HANDLED = {
+    "download": _COMMON | FOR_TAGS | _names("dest="),
+    "install": _COMMON
+    | _names(
+        "editable= upgrade upgrade-strategy= compile warn-conflicts no-warn-script-location"
+        " root-user-action= break-system-packages"
+    ),
+}
+"""What dpip obeys, or what makes no difference to it, by command."""
+ELSEWHERE = _names("dry-run target= prefix= root=")
+"""With these, pip does not install into the environment."""
+_FOR_PIP = _names(
+    "user ignore-installed force-reinstall ignore-requires-python no-binary= no-clean report= log="
+    " src= config-settings= group= build-constraint= uploaded-prior-to= all-releases= only-final="
+)
+"""With these pip does the job, and dpip can still compile the bytecode."""
+_TAKES_VALUE = HANDLED["download"] | HANDLED["install"] | ELSEWHERE | _FOR_PIP | _names("hash=")
+_LISTS = frozenset(
+    {"extra-index-url", "find-links", "trusted-host", "constraint", "requirement", "editable"}
+)
+_ALIASES = {
+    "-r": "requirement", "-c": "constraint", "-e": "editable", "-i": "index-url", "-d": "dest",
+    "-f": "find-links", "-U": "upgrade", "-q": "quiet", "-v": "verbose", "-t": "target",
+    "-I": "ignore-installed", "-C": "config-settings", "pypi-url": "index-url",
+    "no-dependencies": "no-deps", "default-timeout": "timeout", "no-cache": "no-cache-dir",
+    "require-venv": "require-virtualenv", "destination-directory": "dest", "log-file": "log",
+}  # fmt: skip
+_NEGATIONS = {"no-compile": "compile", "no-warn-conflicts": "warn-conflicts", "no-user": "user"}
+_VALUES = {
+    "timeout": r"\d{1,6}(\.\d*)?",
+    "retries": r"\d{1,6}",
+    "progress-bar": "on|off",
+    "upgrade-strategy": "only-if-needed|eager",
+    "root-user-action": "warn|ignore",
+    "keyring-provider": "auto|disabled|import|subprocess",
+    "exists-action": "[siwba]",
+    "python-version": r"3\.\d\d?(\.\d\d?)?|3\d\d?",
+    "hash": "sha256:[0-9a-f]{64}",
+}
+"""The values that dpip knows, for options that do not take any text."""
+_SWITCHES = {
+    **dict.fromkeys(("y", "yes", "t", "true", "on", "1"), "1"),
+    **dict.fromkeys(("n", "no", "f", "false", "off", "0"), ""),
+}
+_NO_OPTIONS = frozenset({"config-file", "version", "help"})
+"""Variables such as PIP_VERSION, which pip does not take for options."""
+
+Place = Literal["setting", "argument", "file"]
+
+
+class LeftToPip(Exception):
+    """pip has to do the job. The text says why, as in "lamp 1.0 may have to be replaced"."""
+
+
+class GivenOption(NamedTuple):
+    """An option by its long name; a requirement has no name. A flag is "1" if it is on, else ""."""
+
+    name: str
+    value: str
+    place: Place
+
+    @property
+    def is_known(self) -> bool:
+        """Whether dpip knows what it means."""
+        return not self.name or self.name in _TAKES_VALUE
+
+    @property
+    def has_known_value(self) -> bool:
+        """Whether its value is one that dpip can obey."""
+        return re.fullmatch(_VALUES.get(self.name, ".+"), self.value) is not None
+
+    def words(self) -> list[str]:
+        """Return it as pip's arguments."""
+        if not self.name:
+            return [self.value]
+        return [f"--{self.name}", self.value] if _TAKES_VALUE[self.name] else [f"--{self.name}"]
+
+
+class PipOptions(NamedTuple):
+    """A command of pip, with its options in the order in which pip applies them."""
+
+    command: str
+    given: Sequence[GivenOption]
+
+    def values(self, name: str) -> list[str]:
+        """Return all values of an option; for "", the requirements."""
+        return [each.value for each in self.given if each.name == name]
+
+    def get(self, name: str, default: str = "") -> str:
+        """Return the value that counts of an option that has only one, or of a flag."""
+        return [default, *self.values(name)][-1]
+
+    @property
+    def verbosity(self) -> int:
+        """The number of `-v` less that of `-q`."""
+        return sum(map(bool, self.values("verbose"))) - sum(map(bool, self.values("quiet")))
+
+    def indexes(self, default: str) -> list[str]:
+        """Return the URLs of the indexes, in pip's order."""
+        main, extra = default, list[str]()
+        for each in self.given:
+            if each.name == "extra-index-url":
+                extra.append(each.value)
+            elif each.name == "index-url":
+                # In a requirements file, it replaces all indexes that were named before.
+                main, extra = each.value, [] if each.place == "file" else extra
+        return [] if self.get("no-index") else list(dict.fromkeys([main, *extra]))
+
+
+def parse_arguments(arguments: Sequence[str]) -> PipOptions:
+    """Parse what follows `pip` on a command line. Raises LeftToPip."""
+    given = list(parse_words(arguments, "argument"))
+    command = next((each for each in given if not each.name), None)
+    if command is None or command.value not in HANDLED:
+        raise LeftToPip("the command is neither install nor download")
+    before = given[: given.index(command)]
+    if any(each.name not in {"quiet", "verbose", "no-cache-dir", "no-input"} for each in before):
+        raise LeftToPip("there are options before the command")
+    given.remove(command)
+    return PipOptions(command.value, given)
+
+
+def parse_words(words: Iterable[str], place: Place) -> Iterator[GivenOption]:
+    """Yield the options and requirements in some words. Raises LeftToPip for unknown options."""
+    rest = list(words)[::-1]
+    while rest:
+        word = rest.pop()
+        if not word.startswith("-"):
+            yield GivenOption("", word, place)
+            continue
+        if word.startswith("--"):
+            written, equals, value = word[2:].partition("=")
+            shown, is_attached = f"--{written}", bool(equals)
+        else:
+            written = shown = word[:2]
+            value, is_attached = word[2:], len(word) > 2
+        name = _ALIASES.get(written) or _NEGATIONS.get(written, written)
+        if name not in _TAKES_VALUE or written == "warn-conflicts":
+            raise LeftToPip(f"dpip does not know the option {shown}")
+        if _TAKES_VALUE[name] and (is_attached or rest):
+            yield GivenOption(name, value if is_attached else rest.pop(), place)
+        elif _TAKES_VALUE[name] or (is_attached and word.startswith("--")):
+            raise LeftToPip(f"{shown} is not used as it should be")
+        else:
+            yield GivenOption(name, "" if written in _NEGATIONS else "1", place)
+            if is_attached:
+                rest.append(f"-{value}")  # the other letters of `-qUr`
+
+
+def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) -> PipOptions:
+    """Put pip's settings before its arguments. Of the `sections`, the last has priority."""
+    found: list[GivenOption] = []
+    for key, value in (item for section in sections for item in section.items()):
+        # Not a mistake: pip takes `no-compile = yes` to mean `compile = yes`.
+        name = _ALIASES.get(key) or _NEGATIONS.get(key, key)
+        is_for_other = any(name in each for each in HANDLED.values())
+        is_for_other &= name not in HANDLED[options.command] and name not in FOR_TAGS
+        if not value or key in _NO_OPTIONS or is_for_other:
+            continue
+        if name != "only-binary":  # the only one that adds to an earlier section
+            found = [each for each in found if each.name != name]
+        if name in _LISTS:
+            found += (GivenOption(name, each, "setting") for each in value.split())
+        elif _TAKES_VALUE.get(name, True):
+            found.append(GivenOption(name, value, "setting"))
+        elif value.lower() in _SWITCHES:
+            found.append(GivenOption(name, _SWITCHES[value.lower()], "setting"))
+        else:
+            found.append(GivenOption(f"{name} = {value}", value, "setting"))
+    return options._replace(given=[*found, *options.given])

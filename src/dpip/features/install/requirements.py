@@ -1,0 +1,161 @@
+"""What a command asks for: its arguments, requirements files and lock files, as pip reads them.
+
+`dpip resolve` also accepts the forms of uv, and forgives what it can. Here anything that is not
+plain is left to pip, and the options in files keep their order, on which pip's indexes depend.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.features.install.options import FOR_TAGS, GivenOption, LeftToPip, parse_words
+from dpip.resolver.formats.requirements_txt import logical_lines, parse_requirement
+from dpip.resolver.installing import applies
+from dpip.resolver.project_files import ProjectFiles
+from dpip.resolver.search.facts import CandidateFile
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from dpip.features.install.environment import PipFacts
+    from dpip.features.install.options import PipOptions
+    from dpip.resolver import UserRequirement
+    from dpip.resolver.search.facts import Requirement
+
+MAX_DEPTH = 16
+"""How deeply files may include each other."""
+FIRST_PIP_FOR_LOCKS = (26, 3)
+"""The first pip that is known to take the files in a pylock.toml like those of an index."""
+_VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
+_LOCK = re.compile(r"pylock(\.[^.]+)?\.toml")
+
+
+class WantedPackages:
+    """Reads all that a command names. Raises LeftToPip, PipMayDiffer and UsageError."""
+
+    def __init__(self, options: PipOptions, pip: PipFacts, environ: Mapping[str, str]) -> None:
+        self._pip = pip
+        self._environ = environ
+        self._read = ProjectFiles().includes()
+        self._in_files: list[GivenOption] = []
+        self.named: list[UserRequirement] = []
+        self.direct: list[tuple[UserRequirement, GivenOption]] = []
+        """Paths and URLs, each as it was given."""
+        self.constraints: list[Requirement] = []
+        self.locked: dict[str, CandidateFile] = {}
+        self.lines: list[str] = []
+        """The requirements in `named`, as they were written."""
+        self.ignored: list[Requirement] = []
+        """Those whose marker is false."""
+
+        if not any(map(options.values, ("", "editable", "requirement"))):
+            raise LeftToPip("nothing is required")
+        for path in options.values("constraint"):
+            self._add_file(path, is_constraint=True)
+        for kind in ("", "editable"):
+            for each in options.given:
+                if each.name == kind:
+                    self._add(each)
+        for path in options.values("requirement"):
+            if _LOCK.fullmatch(Path(path).name):
+                self._add_lock(Path(path), options)
+            else:
+                self._add_file(path, is_constraint=False)
+        self.options = options._replace(given=[*options.given, *self._in_files])
+        """Those of the command, and then those in its files."""
+
+    def _add(
+        self, given: GivenOption, hashes: Sequence[str] = (), *, is_constraint: bool = False
+    ) -> None:
+        is_editable = given.name == "editable"
+        wanted = parse_requirement(
+            given.value, working_directory=str(Path.cwd()), editable=is_editable
+        )
+        requirement = wanted.requirement
+        if hashes:
+            # Even if its marker is false, a requirement with hashes makes pip require them.
+            self._in_files.append(GivenOption("require-hashes", "1", "file"))
+        if is_constraint and (requirement.url or requirement.extras or hashes):
+            raise LeftToPip("a constraint has a URL, extras or hashes")
+        if not applies(requirement, self._pip.markers, ()):
+            self.ignored += [] if is_constraint else [requirement]
+        elif is_constraint:
+            self.constraints.append(requirement)
+        elif requirement.url:
+            self.direct.append((wanted, given))
+        else:
+            self.named.append(replace(wanted, hashes=tuple(hashes)))
+            self.lines.append(given.value)
+
+    def _add_file(self, path: str, *, is_constraint: bool, depth: int = 0) -> None:
+        # What is read from a pipe would be missing for pip, should it have to do the job.
+        if path.startswith(("/dev/", "/proc/", "file:")) or path.endswith((".toml", "]")):
+            raise LeftToPip("a requirements file is no plain file")
+        if depth > MAX_DEPTH:
+            raise LeftToPip("requirements files include each other too deeply")
+        for number, written in logical_lines(self._read(path)):
+            line = _VARIABLE.sub(lambda found: self._environ.get(found[1]) or found[0], written)
+            # The options begin at the first word with a dash.
+            text, rest = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
+            options = list(
+                parse_words(shlex.split(rest) if _has_quotes(rest) else rest.split(), "file")
+            )
+            if text and all(each.name == "hash" and each.has_known_value for each in options):
+                hashes = [each.value for each in options]
+                self._add(GivenOption("", text, "file"), hashes, is_constraint=is_constraint)
+            elif text or len(options) != 1 or not options[0].name:
+                raise LeftToPip(f"dpip does not handle the options in line {number} of {path}")
+            else:
+                self._add_option(options[0], Path(path).parent, is_constraint, depth)
+
+    def _add_option(
+        self, option: GivenOption, folder: Path, is_constraint: bool, depth: int
+    ) -> None:
+        beside = folder / option.value
+        if option.name in {"requirement", "constraint"}:
+            self._add_file(str(beside), is_constraint=option.name == "constraint", depth=depth + 1)
+        elif option.name == "editable":
+            self._add(option, is_constraint=is_constraint)
+        elif option.name == "find-links" and beside.exists():
+            self._in_files.append(option._replace(value=str(beside.absolute())))
+        else:
+            self._in_files.append(option)
+
+    def _add_lock(self, path: Path, options: PipOptions) -> None:
+        """Add the packages of a pylock.toml, as pins with hashes whose files are known."""
+        import tomllib  # noqa: PLC0415 - rarely needed
+
+        from packaging import pylock, tags  # noqa: PLC0415 - slow, rarely needed
+
+        if self._pip.release < FIRST_PIP_FOR_LOCKS or any(map(options.get, FOR_TAGS)):
+            raise LeftToPip(f"dpip does not know how this pip reads {path.name}")
+        try:
+            lock = pylock.Pylock.from_dict(tomllib.loads(self._read(str(path))))
+            compatible = [tags.Tag(*tag.split("-")) for tag in self._pip.tags]
+            selected = list(lock.select(environment=self._pip.markers, tags=compatible))  # type: ignore[arg-type]
+        except (pylock.PylockValidationError, pylock.PylockSelectError) as error:
+            raise LeftToPip(f"{path.name}: {error}") from None
+        for package, file in selected:
+            if not isinstance(file, pylock.PackageWheel | pylock.PackageSdist):
+                raise LeftToPip(
+                    f"{path.name} has a folder, a repository or a URL for {package.name}"
+                )
+            if not package.version or "sha256" not in file.hashes:
+                raise LeftToPip(f"{path.name} has no version and SHA-256 for {package.name}")
+            url = (path.parent / file.path).absolute().as_uri() if file.path else file.url or ""
+            sha256, is_wheel = file.hashes["sha256"], isinstance(file, pylock.PackageWheel)
+            self.locked[package.name] = CandidateFile(
+                file.filename, url, "wheel" if is_wheel else "sdist", sha256, file.size
+            )
+            pin = GivenOption("", f"{package.name}=={package.version}", "file")
+            self._add(pin, [f"sha256:{sha256}"])
+
+
+def _has_quotes(text: str) -> bool:
+    """A file with hashes has thousands of options, and `shlex` is slow."""
+    return re.search(r"""['"\\]""", text) is not None

@@ -1,0 +1,128 @@
+"""Which wheels dpip installs itself, and the scripts that pip would write for them.
+
+pip has an answer for many a broken wheel, and it has changed over time. dpip knows only ordinary
+wheels. For those, `resolver/bootstrap/wheel_install.py` writes the same files as pip.
+"""
+
+from __future__ import annotations
+
+import ast
+import csv
+import os
+import re
+import sys
+import textwrap
+import zipfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.features.install.distributions import PackageMetadata
+from dpip.features.install.options import LeftToPip
+from dpip.resolver.bootstrap import wheel_install
+from dpip.simple.names import normalize
+
+if TYPE_CHECKING:
+    from dpip.features.install.environment import PipFacts
+
+_WHEEL_VERSION = re.compile(r"(?:[\w-]+:.*\n)*?Wheel-Version: 1\.0\r?(?:\n|$)")
+_DATA = re.compile(r"[^/]+\.data/(purelib|platlib|scripts|headers|data)/.+")
+_SCRIPT_NAME = re.compile(r"(?!(?:pip|easy_install)$)\w[\w.+-]*", re.ASCII)
+"""pip adds the version of Python to the names of these two."""
+_TEMPLATE = re.compile(
+    r"""script_template = textwrap\.dedent\(\s*(\"\"\".*?\"\"\")|SCRIPT_TEMPLATE = (r'''.*?''')""",
+    re.DOTALL,
+)
+
+
+def read_wheel(path: Path, *, to_install: bool) -> tuple[PackageMetadata, bool]:
+    """Return the metadata of an ordinary wheel, and whether it has C headers.
+
+    Raises LeftToPip, BadWheel, BadMetadata, OSError and `wheel_install.ZIP_ERRORS`.
+    """
+    with zipfile.ZipFile(path) as archive:
+        names = [member.orig_filename for member in archive.infolist()]
+        info = wheel_install.metadata_directory(names)
+        package = PackageMetadata.parse(
+            wheel_install.read_text(archive, f"{info}/METADATA").encode(), path
+        )
+        if not normalize(info).startswith(package.record.name):
+            oddity = f"its metadata is in {info}"
+        elif not _WHEEL_VERSION.match(wheel_install.read_text(archive, f"{info}/WHEEL")):
+            oddity = "its format is not 1.0"
+        else:
+            oddity = _oddity(archive, names, info) if to_install else ""
+    if oddity:
+        raise LeftToPip(f"{path.name} is unusual: {oddity}")
+    return package, any(".data/headers/" in name for name in names)
+
+
+def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
+    """Return what is unusual about the files of a wheel, or an empty text."""
+    windows = os.name == "nt"
+    places = wheel_install.destinations(names, wheel_install.FLAT, windows=windows)
+    if len(set(places.values())) != sum(not name.endswith("/") for name in names):
+        return "two files have the same place"
+    for name, place in places.items():
+        is_data = name.partition("/")[0].endswith(".data")
+        if not (_DATA.fullmatch(name) if is_data else place == f"{wheel_install.SITE}/{name}"):
+            return f"it has a file {name!r}"
+    rows = list(csv.reader(wheel_install.read_text(archive, f"{info}/RECORD").splitlines()))
+    recorded = {row[0] for row in rows if len(row) == 3}
+    if not rows or len(recorded) != len(rows) or not recorded <= set(names):
+        return "its RECORD lists a file twice, or one that it does not have"
+
+    text = wheel_install.read_text(archive, f"{info}/entry_points.txt")
+    scripts = wheel_install.entry_points(text, windows=windows)
+    for name in scripts:
+        # On Windows, pip drops a suffix such as `.py` from the name.
+        if not _SCRIPT_NAME.fullmatch(name) or (windows and ".py" in name):
+            return f"it has a script {name!r}"
+    # pip takes the last of two scripts with one name, and knows no section with defaults.
+    sections = re.findall(r"(?ms)^\s*\[(?:console|gui)_scripts\](.*?)(?=^\s*\[|\Z)", text)
+    lines = [line for each in sections for line in each.splitlines() if line.strip()]
+    is_plain = len(lines) == len(scripts) and "[DEFAULT]" not in text
+    return "" if is_plain else "its entry points are not one on each line"
+
+
+class PipScripts(wheel_install.ScriptWriter):
+    """Writes scripts as one pip does. Raises LeftToPip and OSError.
+
+    Their text has changed several times, so it is read from that pip's source. Importing these
+    modules instead would take as long as starting pip.
+    """
+
+    trusts_modes = True
+
+    def __init__(self, python: str, pip: PipFacts) -> None:
+        super().__init__(python)
+        self._distlib = Path(pip.folder, "_vendor", "distlib")
+        of_distlib = (self._distlib / "scripts.py").read_text("utf-8")
+        of_pip = Path(pip.folder, "_internal/operations/install/wheel.py").read_text("utf-8")
+        found = _TEMPLATE.search(of_pip if "script_template" in of_pip else of_distlib)
+        with Path(python).open("rb") as program:
+            is_wrapper = program.read(2) == b"#!"
+        if found is None or is_wrapper:
+            raise LeftToPip("dpip does not know which scripts this pip writes")
+        self._template = textwrap.dedent(ast.literal_eval(found[1] or found[2]))
+
+    def first_line(self) -> bytes:
+        """Return the plain path, even if it is one that the system cannot run."""
+        return os.fsencode(f"#!{self.python}{os.linesep}")
+
+    def source(self, module: str, function: str) -> str:
+        """Return pip's template, filled in."""
+        names = {"module": module, "import_name": function.partition(".")[0], "func": function}
+        return self._template % names
+
+    def shebang(self, python: str) -> bytes:
+        """Return one line, or three for a shell if the path is long or has a space."""
+        quoted = f'"{python}"' if " " in python else python
+        line = f"#!{quoted}\n".encode()
+        longest = 512 if sys.platform == "darwin" else 127
+        if os.name == "nt" or (" " not in python and len(line) <= longest):
+            return line
+        return f"#!/bin/sh\n'''exec' {quoted} \"$0\" \"$@\"\n' '''\n".encode()
+
+    def launcher(self, name: str) -> bytes:
+        """Return the launcher of this pip."""
+        return (self._distlib / name).read_bytes()

@@ -1,0 +1,73 @@
+"""pip's way: pip does the job, and dpip compiles the bytecode on all cores.
+
+pip runs with `--no-compile`. Afterwards, each distribution with a new list of files is compiled,
+and the bytecode is added to that list. So the environment is as pip would have left it, also for
+uninstalling.
+
+pip compiles by itself if it installs to another place than the environment, and if its arguments
+are not understood.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.client.environment import run
+from dpip.client.target_environment import pip_process
+from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
+from dpip.features.install.options import ELSEWHERE
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from dpip.features.install.environment import PipCommand, PythonFacts
+    from dpip.features.install.options import PipOptions
+
+
+def run_pip(
+    command: PipCommand,
+    options: PipOptions | None,
+    python: PythonFacts | None,
+    environ: Mapping[str, str],
+) -> int:
+    """Run pip, compile what it has installed, and return its exit code."""
+    words = [*command.start, *command.arguments]
+    if options is None or python is None or python.compiler is None or not _compiles_here(options):
+        return run(*pip_process(words, environ))
+    before = _records(python)
+    code = run(*pip_process([*words, "--no-compile"], environ))
+    if code != 0:
+        return code
+    new = [
+        (path, state[0]) for path, state in _records(python).items() if before.get(path) != state
+    ]
+    try:
+        with Compiler(python, environ) as compiler:
+            compiler.for_each(new, lambda each: compiler.compile(InstalledFiles(*each)))
+    except (OSError, ValueError, csv.Error) as error:
+        sys.stderr.write(f"dpip: warning: not all bytecode was compiled: {error}\n")
+    return 0
+
+
+def _compiles_here(options: PipOptions) -> bool:
+    """Return whether pip would write bytecode into the environment that the probe has examined."""
+    is_elsewhere = any(map(options.get, (*ELSEWHERE, "python", "isolated")))
+    is_unclear = any(each.name.startswith("compile =") for each in options.given)
+    is_wanted = options.command == "install" and bool(options.get("compile", "1"))
+    return is_wanted and not is_elsewhere and not is_unclear
+
+
+def _records(python: PythonFacts) -> dict[Path, tuple[Path, int, int]]:
+    """Return the lists of installed files, each with its root and what changes if it is new."""
+    found = {}
+    # One folder may have several names, as `lib` and `lib64`.
+    for site in {Path(each).resolve(): each for each in reversed(python.sites)}.values():
+        for path in (*Path(site).glob(RECORD), *Path(site).glob(LEGACY_RECORD)):
+            with contextlib.suppress(OSError):
+                status = path.stat()
+                found[path] = Path(python.sites[site]), status.st_ino, status.st_mtime_ns
+    return found

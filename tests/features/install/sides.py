@@ -1,0 +1,193 @@
+"""One environment, in which a real pip and dpip's own way take turns. Neither uses a node.
+
+    with Sides(folder, "old-pip") as sides:
+        assert sides.compare("install", "lamp", "-i", index.url).left_to_pip == ""
+
+pip is imported once, in a process that forks for each command, so a command takes a tenth of a
+second.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import marshal
+import os
+import re
+import shutil
+import subprocess
+import venv
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple, Self
+from unittest.mock import patch
+
+from tests import programs
+
+from dpip.base.http.pip_config import pip_of
+from dpip.features.install import commands
+from dpip.resolver.bootstrap import wheel_install
+
+PIPS = ("pip", "old-pip")
+_SERVER = """
+import importlib.machinery, importlib.util, json, os, sys
+spec = importlib.machinery.PathFinder.find_spec("pip", [sys.argv[1]])
+sys.modules["pip"] = importlib.util.module_from_spec(spec)
+spec.loader.exec_module(sys.modules["pip"])
+from pip._internal.cli.main import main
+import pip._internal.commands.install, pip._internal.commands.download
+import pip._internal.resolution.resolvelib.resolver, pip._internal.operations.install.wheel
+import pip._internal.network.session, pip._internal.metadata.importlib
+for line in sys.stdin:
+    words, variables, log = json.loads(line)
+    if not (child := os.fork()):
+        file = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+        os.dup2(file, 1), os.dup2(file, 2)
+        os.environ.update(variables)
+        code = 2
+        try:
+            code = main(words)
+        finally:
+            sys.stdout.flush(), sys.stderr.flush()
+            os._exit(code)
+    print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), flush=True)
+"""
+_CLOSING = re.compile(r"Successfully (?:installed|downloaded) (.*)")
+_WARNINGS = re.compile(
+    r"does not provide the extra.*|yanked version: '[^']*'|Reason for being yanked.*"
+    r"|.* requires .*(?:is not installed|is incompatible)\."
+)
+
+
+class Outcome(NamedTuple):
+    code: int
+    output: str
+    files: dict[str, object]
+    left_to_pip: str = ""
+    """The reason, if dpip has not done the job."""
+
+    def messages(self) -> set[str]:
+        """Return what must be the same. Order and spelling in the closing line differ by pip."""
+        closing = " ".join(_CLOSING.findall(self.output)).lower().replace("_", "-")
+        return {*closing.split(), *_WARNINGS.findall(self.output)}
+
+
+class Sides:
+    def __init__(self, folder: Path, pip: str, name: str = "venv") -> None:
+        self.folder, self.prefix = folder, folder / name
+        self.python = self.prefix / "bin" / "python"
+        self._pip = programs.directory() / pip / "bin" / "python"
+        if not self._pip.exists():
+            programs.absent(pip, "run .ci/peers/clients and .ci/peers/old-pip")
+        self.environ = {
+            **{key: value for key, value in os.environ.items() if not key.startswith("PIP_")},
+            "PIP_CONFIG_FILE": os.devnull,
+            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+            "PIP_NO_CACHE_DIR": "1",
+            "DPIP_HOME": str(folder / "home"),
+        }
+        self.installed: Sequence[Path] = ()
+        """The wheels that the environment has before each command."""
+        self._ignored = ""
+        self.reset()
+
+    def __enter__(self) -> Self:
+        pip = pip_of(self._pip)
+        assert pip is not None
+        self._server = subprocess.Popen(
+            [self.python, "-Pc", _SERVER, pip.parent], cwd=self.folder, env=self.environ,
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+        )  # fmt: skip
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._server.communicate()
+
+    def reset(self) -> None:
+        if not self.prefix.exists():
+            venv.create(self.prefix, symlinks=True)
+            self._empty = set(self.prefix.rglob("*"))
+        for path in sorted(set(self.prefix.rglob("*")) - self._empty, reverse=True):
+            path.rmdir() if path.is_dir() else path.unlink()
+        shutil.rmtree(self.folder / "saved", ignore_errors=True)
+        site = next(self.prefix.glob("lib/*/site-packages")).relative_to(self.prefix)
+        for wheel in self.installed:
+            scripts = wheel_install.ScriptWriter(str(self.python))
+            layout = wheel_install.Layout(str(site))
+            wheel_install.install(str(wheel), str(self.prefix), scripts, layout)
+
+    def by_pip(self, *words: str, **variables: str) -> Outcome:
+        assert self._server.stdin is not None
+        assert self._server.stdout is not None
+        log = self.folder / "pip.log"
+        print(json.dumps([words, variables, str(log)]), file=self._server.stdin, flush=True)
+        return Outcome(int(self._server.stdout.readline()), log.read_text(), self.files())
+
+    def by_dpip(self, *words: str, **variables: str) -> Outcome:
+        """Run dpip's own way. If it leaves the job to pip, pip is not run."""
+        # These two are what a proxy would add.
+        bundle = self.environ.get("SSL_CERT_FILE", os.devnull)
+        environ = {"DPIP_OUTSIDE": "{}", "REQUESTS_CA_BUNDLE": bundle, **self.environ, **variables}
+        command = [str(self._pip), "-m", "pip", "--python", str(self.python), *words, "-v"]
+        with (
+            contextlib.chdir(self.folder),
+            contextlib.redirect_stdout(io.StringIO()) as output,
+            contextlib.redirect_stderr(output),
+            patch.object(commands, "run_pip", return_value=0),
+        ):
+            code = commands.run(command, environ)
+        reason = output.getvalue().partition("pip does the job: ")[2].strip()
+        return Outcome(code, output.getvalue(), self.files(), reason)
+
+    def compare(self, *words: str, ignored: str = "", **variables: str) -> Outcome:
+        """Assert that dpip leaves what pip leaves, or changes nothing. Returns dpip's outcome.
+
+        Files with the text `ignored` in their path do not count, nor do their rows in RECORD.
+        """
+        self._ignored = ignored
+        self.reset()
+        before = self.files()
+        ours = self.by_dpip(*words, **variables)
+        if ours.left_to_pip:
+            assert ours.files == before, "dpip has changed something before it gave up"
+            return ours
+        self.reset()
+        theirs = self.by_pip(*words, **variables)
+        paths = ours.files.keys() | theirs.files.keys()
+        different = sorted(x for x in paths if ours.files.get(x) != theirs.files.get(x))
+        shown = [
+            f"{x}: {ours.files.get(x)!r:.600} != {theirs.files.get(x)!r:.600}" for x in different
+        ]
+        report = "\n".join([" ".join(words), *shown[:8], ours.output, theirs.output])
+        assert (ours.code, different) == (theirs.code, []), report
+        assert ours.messages() == theirs.messages(), report
+        return ours
+
+    def files(self) -> dict[str, object]:
+        """Return mode and content of all in the environment and in `saved`, but for INSTALLER."""
+        ignored = b"|".join(map(re.escape, filter(None, [b"/INSTALLER", self._ignored.encode()])))
+        paths = [*self.prefix.rglob("*"), *self.folder.glob("saved/*")]
+        return {
+            str(path.relative_to(self.folder)): (oct(path.lstat().st_mode), _content(path, ignored))
+            for path in paths
+            if not re.search(ignored, bytes(path))
+        }
+
+
+def _content(path: Path, ignored: bytes) -> object:
+    if path.is_symlink() or path.is_dir():
+        return None
+    data = path.read_bytes()
+    if path.name == "RECORD":
+        return [row for row in data.splitlines(keepends=True) if not re.search(ignored, row)]
+    source = path.parent.with_name(f"{path.name.rsplit('.', 2)[0]}.py")
+    if path.suffix != ".pyc" or not source.exists() or b".cpython-3" not in bytes(path):
+        return data
+    with contextlib.suppress(ValueError, EOFError):
+        code = marshal.loads(data[16:])
+        is_current = data[8:12] == int(source.stat().st_mtime).to_bytes(4, "little")
+        # With flags, the header has a hash in place of the time. Version 2 has no references,
+        # which depend on what else the compiling process had in memory.
+        return data[:8], data[8:12] if data[4] else is_current, data[12:16], marshal.dumps(code, 2)
+    return data

@@ -1,0 +1,131 @@
+"""dpip's own way leaves the environment complete or as it was, and keeps its bytecode safely."""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+from tests.features.install.sides import Sides
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.features.install import staging
+from dpip.features.install.bytecode import Compiler
+from dpip.resolver.errors import CannotWrite
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as fixture:
+        fixture.add("lamp", wheel("lamp", "1.0", requires=["bulb"], files={"lamp/off.py": b"1/0"}))
+        fixture.add("bulb", wheel("bulb", "1.0"))
+        yield fixture
+
+
+@pytest.fixture
+def sides(tmp_path: Path, index: FixtureIndex) -> Sides:
+    made = Sides(tmp_path, "pip")
+    made.environ["PIP_INDEX_URL"] = index.url
+    return made
+
+
+def fail_at_last_move(monkeypatch: pytest.MonkeyPatch, error: BaseException | None) -> None:
+    """Let the second .dist-info fail to arrive; without an error, because of Ctrl-C."""
+    rename, arrived = Path.rename, []
+
+    def failing(source: Path, target: Path) -> Path:
+        if target.suffix == ".dist-info" and staging.FOLDER not in target.parts:
+            arrived.append(target)
+            if len(arrived) == 2:
+                if error:
+                    raise error
+                signal.raise_signal(signal.SIGINT)
+        return rename(source, target)
+
+    monkeypatch.setattr(Path, "rename", failing)
+
+
+def test_a_full_disk_changes_nothing(sides: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = sides.files()
+    fail_at_last_move(monkeypatch, OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
+    with pytest.raises(CannotWrite, match="no space left"):
+        sides.by_dpip("install", "lamp")
+    assert sides.files() == before
+
+
+def test_ctrl_c_changes_nothing(sides: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = sides.files()
+    fail_at_last_move(monkeypatch, None)
+    done = sides.by_dpip("install", "lamp")
+    assert (done.code, done.files) == (130, before)
+
+
+def test_the_same_command_repairs_what_a_kill_has_left(sides: Sides) -> None:
+    complete = sides.by_dpip("install", "lamp").files
+    # The last move is missing, and nothing was cleaned up.
+    (info,) = sides.prefix.glob("lib/*/site-packages/bulb-1.0.dist-info")
+    (sides.prefix / staging.FOLDER).mkdir()
+    info.rename(sides.prefix / staging.FOLDER / info.name)
+    again = sides.by_dpip("install", "lamp")
+    assert (again.left_to_pip, again.files) == ("", complete)
+
+
+@pytest.mark.parametrize(
+    ("files", "reason"),
+    [
+        ({"../outside.py": b""}, "points outside"),
+        ({"odd/./x.py": b""}, "it has a file"),
+        ({"odd-1.0.data/purelib/odd/__init__.py": b""}, "the same place"),
+        ({"odd-1.0.dist-info/entry_points.txt": b"[console_scripts]\npip = odd:main"}, "script"),
+        ({"bulb/__init__.py": b"not that of bulb"}, "would replace"),
+        ({"odd-1.0.data/scripts/activate": b""}, "would replace"),
+    ],
+)
+def test_an_odd_wheel_is_left_to_pip(
+    sides: Sides, index: FixtureIndex, files: dict[str, bytes], reason: str
+) -> None:
+    index.add("odd", wheel("odd", "1.0", files=files))
+    assert reason in sides.compare("install", "lamp", "odd").left_to_pip
+
+
+def test_a_wrong_file_changes_nothing(sides: Sides, index: FixtureIndex) -> None:
+    index.switches.wrong_bytes = True
+    assert "sha256 is" in sides.compare("install", "lamp").left_to_pip
+
+
+def test_bytecode_is_compiled_once_and_again_if_it_is_damaged(sides: Sides) -> None:
+    def compilations() -> int:
+        sides.reset()
+        with patch.object(
+            Compiler, "_ask_worker", autospec=True, side_effect=Compiler._ask_worker
+        ) as ask:
+            assert sides.by_dpip("install", "lamp").files == expected
+        return ask.call_count
+
+    expected = sides.by_dpip("install", "lamp").files
+    assert compilations() == 0
+    entry = min((sides.folder / "home" / "bytecode").iterdir())
+    data = bytearray(entry.read_bytes())
+    data[len(data) // 2] ^= 1
+    entry.write_bytes(data)
+    assert (compilations(), compilations()) == (1, 0)
+
+
+def test_stored_bytecode_names_the_new_environment(sides: Sides) -> None:
+    sides.by_dpip("install", "lamp")
+    other = Sides(sides.folder, "pip", "other")
+    other.environ = sides.environ
+    other.by_dpip("install", "lamp")
+    done = subprocess.run(
+        [other.python, "-vc", "import lamp.off"], capture_output=True, text=True, check=False
+    )
+    (source,) = other.prefix.glob("lib/*/site-packages/lamp/off.py")
+    assert f"matches {source}" in done.stderr
+    assert f'File "{source}", line 1' in done.stderr

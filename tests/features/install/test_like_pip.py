@@ -1,0 +1,209 @@
+"""dpip's own way beside the oldest and the newest pip."""
+
+from __future__ import annotations
+
+import dataclasses
+import io
+import os
+import stat
+import tarfile
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.features.install.oracle import try_seeds
+from tests.features.install.sides import PIPS, Sides
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+pytestmark = pytest.mark.process
+FILES = {
+    "lamp/broken.py": b"print 'old'\n",
+    "lamp/nested.py": b"def outer():\n    return lambda: 1 is 1\n",
+    "lamp/with, comma.py": b"",
+    "lamp/run.sh": b"#!/bin/sh\n",
+    "lamp-1.0.data/scripts/shipped.py": b"#!python -u\nprint()\n",
+    "lamp-1.0.data/scripts/run.sh": b"#!/bin/sh\n",
+    "lamp-1.0.data/scripts/light-script.py": b"",
+    "lamp-1.0.data/headers/lamp.h": b"",
+    "lamp-1.0.data/data/share/lamp/notes.txt": b"",
+    "lamp-1.0.data/platlib/lamp_native.py": b"",
+    "lamp-1.0.dist-info/entry_points.txt": (
+        b"[console_scripts]\nlight = lamp.cli:App.main [red]\ngenerated.py = lamp:main\n\n"
+        b"[gui_scripts]\nwindow=lamp:main\n"
+    ),
+}
+BACKEND = """
+import shutil
+def build_wheel(folder, *_, **__):
+    shutil.copy("{filename}", folder)
+    return "{filename}"
+build_editable = build_wheel
+"""
+PROJECT = '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
+
+
+def with_modes(archive: Archive) -> Archive:
+    """Return the wheel with its shell scripts marked as executable."""
+    content = io.BytesIO()
+    with zipfile.ZipFile(io.BytesIO(archive.content)) as old, zipfile.ZipFile(content, "w") as new:
+        for member in old.infolist():
+            data = old.read(member)
+            mode = 0o755 if member.filename.endswith(".sh") else 0o644
+            member.external_attr = (stat.S_IFREG | mode) << 16
+            new.writestr(member, data)
+    return dataclasses.replace(archive, content=content.getvalue())
+
+
+def project_files(built: Archive) -> dict[str, bytes]:
+    """Return a project whose build gives a wheel."""
+    backend = BACKEND.format(filename=built.filename).encode()
+    return {
+        "pyproject.toml": PROJECT.encode(),
+        "backend.py": backend,
+        built.filename: built.content,
+    }
+
+
+def source_archive(name: str, built: Archive) -> Archive:
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w:gz") as archive:
+        for path, data in project_files(built).items():
+            member = tarfile.TarInfo(f"{name}/{path}")
+            member.size = len(data)
+            archive.addfile(member, io.BytesIO(data))
+    return Archive(f"{name}.tar.gz", content.getvalue())
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as fixture:
+        fixture.add("lamp", with_modes(wheel("lamp", "1.0", requires=["Bulb"], files=FILES)))
+        fixture.add("bulb", wheel("bulb", "1.0"), wheel("bulb", "2.0"))
+        yield fixture
+
+
+@pytest.fixture(params=PIPS)
+def sides(request: pytest.FixtureRequest, tmp_path: Path, index: FixtureIndex) -> Iterator[Sides]:
+    made = Sides(tmp_path, request.param)
+    made.environ["PIP_INDEX_URL"] = index.url
+    with made:
+        yield made
+
+
+@pytest.mark.parametrize("pip", PIPS)
+def test_random_indexes(tmp_path: Path, pip: str) -> None:
+    reasons, differences = try_seeds(tmp_path, pip, range(40))
+    assert not differences, "\n\n".join(differences)
+    assert reasons[""] >= 15, "too few were done by dpip to show anything"
+
+
+def test_files_modes_scripts_and_bytecode(sides: Sides) -> None:
+    done = sides.compare("install", "Lamp")
+    assert "Successfully installed Bulb-2.0 Lamp-1.0\n" in done.output
+    # These take the bytecode from the store.
+    assert not sides.compare("install", "lamp").left_to_pip
+    assert not sides.compare("install", "lamp", SOURCE_DATE_EPOCH="1700000000").left_to_pip
+    assert not sides.compare("install", "lamp", PIP_NO_COMPILE="off").left_to_pip
+
+
+@pytest.mark.parametrize("pip", PIPS)
+def test_an_unusual_path_and_umask(tmp_path: Path, index: FixtureIndex, pip: str) -> None:
+    before = os.umask(0o077)
+    try:
+        with Sides(tmp_path, pip, "a café") as sides:
+            assert not sides.compare("install", "lamp", "-i", index.url).left_to_pip
+    finally:
+        os.umask(before)
+
+
+def test_pip_uninstalls_all_that_dpip_has_installed(sides: Sides) -> None:
+    assert not sides.by_dpip("install", "lamp").left_to_pip
+    assert sides.by_pip("check").code == 0
+    assert sides.by_pip("freeze").output == "bulb==2.0\nlamp==1.0\n"
+    assert sides.by_pip("uninstall", "-y", "lamp", "bulb").code == 0
+    assert not [path for path in sides.prefix.glob("lib/*/site-packages/**/*") if path.is_file()]
+
+
+def test_hashes(sides: Sides, index: FixtureIndex) -> None:
+    lamp, (old, new) = index.projects["lamp"][0], index.projects["bulb"]
+    path, first = sides.folder / "r.txt", f"lamp==1.0 \\\n    --hash=sha256:{lamp.sha256}\n"
+    path.write_text(f"{first}bulb==1.0 --hash=sha256:{old.sha256}")
+    assert not sides.compare("install", "-r", "r.txt").left_to_pip
+    path.write_text(first)
+    assert "bulb is not pinned" in sides.compare("install", "-r", "r.txt").left_to_pip
+    path.write_text(f"{first}bulb==1.0 --hash=sha256:{new.sha256}")
+    index.switches.hashes = False
+    assert "none of the required" in sides.compare("install", "-r", "r.txt").left_to_pip
+
+
+def test_a_lock_file_needs_no_page(tmp_path: Path, index: FixtureIndex) -> None:
+    lines = ['lock-version = "1.0"', 'created-by = "hand"']
+    for name in ("bulb", "lamp"):
+        file = index.projects[name][0]
+        url, hashes = f"{index.origin}/packages/{file.filename}", f'sha256 = "{file.sha256}"'
+        lines += ["[[packages]]", f'name = "{name}"', 'version = "1.0"']
+        lines += [f'wheels = [{{url = "{url}", hashes = {{{hashes}}}}}]']
+    (tmp_path / "pylock.toml").write_text("\n".join(lines))
+    with Sides(tmp_path, "pip") as sides:
+        assert not sides.compare("install", "-r", "pylock.toml", "-i", index.url).left_to_pip
+    assert index.count("/simple/") == 0
+
+
+def test_download_for_another_platform(sides: Sides, index: FixtureIndex) -> None:
+    plain = wheel("bulb", "2.0")
+    for tags in ("cp312-cp312-win_amd64", "cp310-abi3-win_amd64", "cp312-cp312-win32"):
+        index.add("bulb", dataclasses.replace(plain, filename=f"bulb-2.0-{tags}.whl"))
+    words = ["download", "lamp", "-d", "saved", "--platform=win_amd64", "--python-version", "3.12"]
+    assert "--only-binary" in sides.compare(*words).left_to_pip
+    done = sides.compare(*words, "--only-binary", ":all:")
+    assert "Saved ./saved/bulb-2.0-cp312-cp312-win_amd64.whl" in done.output
+
+
+def test_settings_in_files_and_a_folder_of_links(sides: Sides) -> None:
+    early = wheel("bulb", "3.0a1")
+    (sides.folder / "links").mkdir()
+    (sides.folder / "links" / early.filename).write_bytes(early.content)
+    path = sides.folder / "pip.conf"
+    path.write_text("[global]\npre = no\nfind-links = links\n[install]\npre = yes")
+    assert "bulb-3.0a1" in sides.compare("install", "bulb", PIP_CONFIG_FILE=str(path)).output
+    path.write_text("[global]\nnew-in-pip = yes")
+    assert "new-in-pip" in sides.compare("install", "bulb", PIP_CONFIG_FILE=str(path)).left_to_pip
+
+
+def test_pip_builds_a_project_and_a_source_archive(sides: Sides, index: FixtureIndex) -> None:
+    index.add("wire", source_archive("wire-1.0", wheel("wire", "1.0", requires=["bulb<2"])))
+    room = wheel("room", "1.0", requires=['wire ; extra == "lit"'], extras=["lit"])
+    (sides.folder / "room").mkdir()
+    for name, data in project_files(room).items():
+        (sides.folder / "room" / name).write_bytes(data)
+    done = sides.compare("install", "-e", "./room[lit]", "--no-build-isolation")
+    assert "Successfully installed bulb-1.0 room-1.0 wire-1.0" in done.output
+    assert not sides.compare("download", "wire", "-d", "saved", "--no-build-isolation").left_to_pip
+
+
+def test_a_version_that_pip_drops_can_leave_a_trace(sides: Sides, index: FixtureIndex) -> None:
+    """Depending on its order, pip keeps bulb 1.0, which only the dropped desk 2.0 has asked for."""
+    index.add(
+        "desk", wheel("desk", "1.0", requires=["bulb"]), wheel("desk", "2.0", requires=["bulb<2"])
+    )
+    index.add("room", wheel("room", "1.0", requires=["desk<2"]))
+    assert "order of pip's work" in sides.compare("install", "desk", "room").left_to_pip
+    assert not sides.compare("install", "room").left_to_pip
+
+
+def test_a_release_that_requires_what_is_not_there_is_passed_over(
+    sides: Sides, index: FixtureIndex
+) -> None:
+    index.add("desk", wheel("desk", "1.0"), wheel("desk", "2.0", requires=["lamp", "bulb==3.0"]))
+    assert "Successfully installed desk-1.0\n" in sides.compare("install", "desk").output
+
+
+def test_a_conflict_with_an_installed_package_is_reported(sides: Sides) -> None:
+    desk = wheel("desk", "1.0", requires=["bulb<2", "wood"])
+    sides.installed = [sides.folder / desk.filename]
+    sides.installed[0].write_bytes(desk.content)
+    assert (
+        "desk 1.0 requires bulb<2, but you have bulb 2.0" in sides.compare("install", "bulb").output
+    )
+    assert "desk 1.0 may have to be replaced" in sides.compare("install", "desk>1").left_to_pip
