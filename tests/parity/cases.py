@@ -7,9 +7,11 @@ import random
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+PIPS = ("pip", "old-pip", "own-pip")
+"""The last is pip with a command that dpip does by itself, if nothing is in doubt."""
 DIMENSIONS = {
     # `uv` is `uv sync`, `uv-pip` is `uv pip install`. The cheapest tool comes first.
-    "tool": ("uv-pip", "uv", "pip", "old-pip", "pdm", "poetry"),
+    "tool": ("uv-pip", "uv", *PIPS, "pdm", "poetry"),
     # What the company's index is to the tool, and where the tool is told so.
     "role": ("default", "extra", "explicit", "find-links"),
     "where": ("option", "variable", "user-file", "project-file", "requirements"),
@@ -39,8 +41,7 @@ _PIP = ("option", "variable", "user-file", "requirements")
 _UV = ("option", "variable", "user-file", "project-file")
 _ANY_NAME = ("default", "extra", "find-links")
 PLACES: dict[str, dict[str, tuple[str, ...]]] = {
-    "pip": dict.fromkeys(_ANY_NAME, _PIP),
-    "old-pip": dict.fromkeys(_ANY_NAME, _PIP),
+    **{pip: dict.fromkeys(_ANY_NAME, _PIP) for pip in PIPS},
     "uv-pip": dict.fromkeys(_ANY_NAME, (*_UV, "requirements")),
     "uv": {**dict.fromkeys(_ANY_NAME, _UV), "explicit": ("project-file",)},
     "poetry": dict.fromkeys(("default", "extra", "explicit"), ("project-file",)),
@@ -139,7 +140,7 @@ def exists(case: Case) -> bool:
             return case.role == "default"
         case "variables":
             is_named = case.role != "find-links" and case.where != "requirements"
-            return is_named and case.tool not in {"pip", "old-pip"}
+            return is_named and case.tool not in PIPS
         case "certificate":
             return case.connection != "http"
         case "expiring":

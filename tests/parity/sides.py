@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -14,7 +15,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from tests.parity import tools
-from tests.parity.cases import Case
+from tests.parity.cases import PIPS, Case
 from tests.parity.compare import Difference, Outcome
 from tests.parity.indexes import COMPANY_WHEELS, Gate, Index, public_index
 from tests.parity.network import COMPANY, LOOPBACK, PUBLIC, PUBLIC_FILES, STORE, Network
@@ -198,7 +199,9 @@ class Side:
             (folder / name).write_text(text)
             (folder / name).chmod(0o700)
         words: list[str | Path] = [DPIP, "run", "--", program] if self.is_dpip else [program]
-        if command.tool in {"pip", "old-pip"}:
+        if command.tool == "own-pip":
+            venv.create(folder / "venv", symlinks=True)
+        if command.tool in PIPS:
             words = [DPIP] if self.is_dpip else [program, "-m", "pip"]
             active = {"VIRTUAL_ENV": str(program.parent.parent)}
         else:
@@ -217,7 +220,7 @@ class Side:
     def _outcome(self, done: subprocess.CompletedProcess[str]) -> Outcome:
         sites = [self.folder / "site", *self.folder.glob("venv/lib/*/site-packages")]
         files = {
-            path.relative_to(site).as_posix(): path.read_bytes()
+            path.relative_to(site).as_posix(): _without_installer(path)
             for site in sites
             for path in site.rglob("*")
             if path.is_file() and path.suffix != ".pyc" and path.name != ".lock"
@@ -242,3 +245,11 @@ class Side:
             done.stderr,
             tuple(f"{status} {x.method} {x.origin}{x.target} {x.login}" for x, status in seen),
         )
+
+
+def _without_installer(path: Path) -> bytes:
+    """Return the content of an installed file. What has installed it may differ."""
+    if path.name == "INSTALLER":
+        return b""
+    data = path.read_bytes()
+    return re.sub(rb"/INSTALLER,.*", b"", data) if path.name == "RECORD" else data

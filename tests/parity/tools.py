@@ -7,7 +7,7 @@ from pathlib import Path
 from urllib.parse import quote, urlsplit
 
 from tests import programs
-from tests.parity.cases import Case
+from tests.parity.cases import PIPS, Case
 
 USER = "me"
 PIP_CONF = "user/.config/pip/pip.conf"
@@ -54,7 +54,7 @@ class Command:
 
 def program_of(tool: str) -> Path:
     """Return the locked release of a tool, never one on PATH; for pip, its Python."""
-    peer = "uv" if tool == "uv-pip" else tool
+    peer = {"uv-pip": "uv", "own-pip": "pip"}.get(tool, tool)
     path = programs.directory() / peer / "bin" / ("python" if peer.endswith("pip") else peer)
     if not path.exists():
         programs.absent(peer, "run .ci/peers/clients and .ci/peers/old-pip")
@@ -75,6 +75,10 @@ def bare(tool: str, wanted: list[str]) -> Command:
     if tool in {"pip", "old-pip"}:
         options = ["--target", "../site", "--no-compile", "--report", "report.json"]
         return Command(tool, ["install", *options, *wanted], {"PIP_NO_INPUT": "1"})
+    if tool == "own-pip":
+        # Unlike the two above, this is a command that dpip can do without pip.
+        words = ["--python", "../venv/bin/python", "install", "--no-compile", *wanted]
+        return Command(tool, words, {"PIP_NO_INPUT": "1"})
     if tool == "uv-pip":
         return Command(tool, ["pip", "install", "--target", "../site", *wanted])
     command = Command(tool, ["sync" if tool == "uv" else "install"])
@@ -100,7 +104,8 @@ def configured(case: Case, wanted: list[str], url: str, password: str, client: P
         command.files["user/lib/company_keyring.py"] = _KEYRING_BACKEND.format(**secret)
         if case.tool != "poetry":
             url = with_login(url, None, user)
-    family = {"old-pip": _pip, "pip": _pip, "poetry": _poetry, "pdm": _pdm}.get(case.tool, _uv)
+    families = {**dict.fromkeys(PIPS, _pip), "poetry": _poetry, "pdm": _pdm}
+    family = families.get(case.tool, _uv)
     logins = family(command, case, url, password, str(client))
     command.variables |= logins.get(case.login, {})
     return command
