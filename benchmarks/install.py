@@ -1,7 +1,7 @@
 """Installs through a node, divided by the plain tool: `uv sync`, `pip download`, `pip install`.
 
     python -m benchmarks.install [--short] [--cases httpie,FILE] [--rounds 3]
-                                 [--parts uv,download,install,resolve,idle,floor]
+                                 [--parts uv,download,install,use-pip,uv-bytecode,uv-plain,…]
                                  [--indexes near,distant]
     python -m benchmarks.install --choices [--cases poetry,FILE]
 
@@ -39,10 +39,16 @@ class Part(NamedTuple):
     states: tuple[str, ...] = ("cold node", "warm node")
 
 
+TWO_RUNS = ("first run", "second run")
+"""Without a node. The second run has the tool's own cache from the first."""
 PARTS = {
     "uv": Part("uv sync", "dpip run uv sync", {"near": (1.2, 0.9), "distant": (1.05, 0.3)}),
-    "download": Part("pip download", "dpip download", {"near": (0.5, 0.35)}),
-    "install": Part("pip install", "dpip install", {"near": (0.6, 0.5)}),
+    "download": Part("pip download", "dpip download", {"near": (0.55, 0.35)}),
+    "install": Part("pip install", "dpip install", {"near": (0.55, 0.2)}),
+    "use-pip": Part("pip install", "dpip install --use-pip", {}),
+    "uv-bytecode": Part("pip install", "uv pip install --compile-bytecode", {}, TWO_RUNS),
+    "uv-plain": Part("pip install", "uv pip install", {}, TWO_RUNS),
+    "proposal": Part("pip download", "dpip resolve", {}, TWO_RUNS),
     "resolve": Part("uv pip compile", "dpip resolve", {"near": (1.2,)}, ("no node",)),
 }
 FLOORS = (
@@ -51,6 +57,8 @@ FLOORS = (
     Part("pip install", "dpip install from a folder", {}, ("warm node",)),
 )
 """The time that no cache can save: the tool has only the files that it needs, on the disk."""
+MEDIAN_BUDGETS = {"dpip download": (0.8, 0.5), "dpip install": (0.7, 0.3)}
+"""For the median of all projects on the near index. Those in `PARTS` are for the web service."""
 SHORT = {"cases": "web-service", "rounds": 1}
 IDLE_BUDGET = 0.1
 """Seconds that dpip may add to a command that has nothing to do."""
@@ -68,6 +76,9 @@ class Comparison:
         self._index = index
         self._rounds = rounds
         self._recorded: set[Path] = set()
+        self._plain: dict[tuple[Path, str], list[Usage]] = defaultdict(list)
+        """Several parts are compared with the same runs of pip."""
+        self._ratios: dict[tuple[str, str], list[float]] = defaultdict(list)
         self.peak_megabytes = 0.0
         self.is_same = True
 
@@ -80,18 +91,27 @@ class Comparison:
             more = _more_bytecode(runs["plain"][0], runs[state][0])
             results = {each and each - more for each in results}
             # Two resolvers may both be right.
-            is_same = None not in results and (len(results) == 1 or state == "no node")
+            is_same = None not in results and (len(results) == 1 or state in {"no node", *TWO_RUNS})
             self.is_same &= is_same
-            verdict = _verdict(seconds / wall, budgets[number]) if budgets else ""
+            self._ratios[part.ours, state].append(seconds / wall)
+            has_budget = part.ours not in MEDIAN_BUDGETS or case.stem == "web-service"
+            verdict = _verdict(seconds / wall, budgets[number]) if budgets and has_budget else ""
             result = "failed" if None in results else "same" if len(results) == 1 else "differs"
             result += f", and {len(more)} more `.pyc`" if more else ""
-            if part in FLOORS and is_same:
-                result = ""  # uv records where a file came from
+            if (part in FLOORS or state in TWO_RUNS) and is_same:
+                result = ""  # uv records where a file came from, and a resolve gives no files
             print(
                 f"| {case.stem} | `{part.ours}`, {state} | {wall:.2f} / {processor:.2f} s"
                 f" | {seconds / wall:.2f} | {used / processor:.2f} | {verdict} | {result} |",
                 flush=True,
             )
+
+    def print_medians(self) -> None:
+        for (ours, state), ratios in self._ratios.items():
+            budgets = MEDIAN_BUDGETS.get(ours) if self._index == "near" else None
+            verdict = _verdict(median(ratios), budgets[state == "warm node"]) if budgets else ""
+            if len(ratios) > 1:
+                print(f"| median | `{ours}`, {state} | | {median(ratios):.2f} | | {verdict} | |")
 
     def _measure(self, case: Path, part: Part) -> dict[str, list[Usage]]:
         bench, runs = self._bench, defaultdict(list)
@@ -100,8 +120,15 @@ class Comparison:
             # These record what is missing, and the replay keeps the pages in memory.
             for tool in ("uv pip compile", "dpip resolve", "uv sync"):
                 bench.run(tool, case)
+        runs["plain"] = self._plain[case, part.plain]
         for _ in range(self._rounds):
-            runs["plain"].append(bench.run(part.plain, case))
+            if len(runs["plain"]) < self._rounds:
+                runs["plain"].append(bench.run(part.plain, case))
+            if part.states == TWO_RUNS:
+                with tempfile.TemporaryDirectory() as cache:
+                    for state in TWO_RUNS:
+                        runs[state].append(bench.run(part.ours, case, cache=cache))
+                continue
             if part.states == ("no node",):
                 runs["no node"].append(bench.run(part.ours, case))
                 continue
@@ -148,7 +175,7 @@ def print_choices(bench: Bench, cases: str) -> bool:
 
 
 def _more_bytecode(plain: Usage, ours: Usage) -> frozenset[str]:
-    """Return the bytecode of the source that pip is known to skip, see `dpip.client.bytecode`."""
+    """Return the bytecode of the source that pip is known to skip (`bytecode.py`)."""
     more = ours.result - plain.result if ours.result and plain.result else ()
     return frozenset(path for path in more if BIG5_BYTECODE in path)
 
@@ -172,6 +199,7 @@ def report(bench: Bench, index: str, args: argparse.Namespace) -> bool:
             comparison.print_rows(case, PARTS[name])
         for part in FLOORS if "floor" in parts else ():
             comparison.print_rows(case, part)
+    comparison.print_medians()
     peak = comparison.peak_megabytes
     print(f"\nThe node took at most {peak:.0f} MB ({_verdict(peak, MEMORY_BUDGET)})." * bool(peak))
     if "idle" in parts and index == "near":

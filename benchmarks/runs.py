@@ -109,9 +109,11 @@ class Bench:
             else:
                 yield path if path.exists() else Path(case).resolve(strict=True)
 
-    def run(self, tool: str, requirements: Path, node: StartedNode | None = None) -> Usage:
-        """Run a tool with an empty cache and a new environment."""
-        words = [*self._command(tool, requirements, node), "-q", "--cache-dir", "cache"]
+    def run(
+        self, tool: str, requirements: Path, node: StartedNode | None = None, cache: str = "cache"
+    ) -> Usage:
+        """Run a tool in a new environment. Its cache is empty, unless it has an absolute path."""
+        words = [*self._command(tool, requirements, node), "-q", "--cache-dir", cache]
         with tempfile.TemporaryDirectory(dir=self._folder) as empty:
             environ = self.environ | {"DPIP_HOME": node.home if node else empty}
             environ["VIRTUAL_ENV"] = _environment_with_pip(Path(empty, "venv"))
@@ -163,6 +165,12 @@ class Bench:
             "dpip download": (DPIP, "download", "-d", "to", "-r", file),
             "pip install": ("venv/bin/python", "-m", "pip", "install", "-r", file),
             "dpip install": (DPIP, "install", "-r", file),
+            "uv pip install": (UV, "pip", "install", "--default-index", self.index, "-r", file),
+            "uv pip install --compile-bytecode": (
+                *(UV, "pip", "install", "--compile-bytecode"),
+                *("--default-index", self.index, "-r", file),
+            ),
+            "dpip install --use-pip": (DPIP, "install", "--use-pip", "-r", file),
             "pip install --dry-run": ("venv/bin/python", "-m", "pip", "install", *choose),
             "dpip install --dry-run": (DPIP, "install", *choose),
         }[tool]

@@ -1,0 +1,118 @@
+"""Whether dpip's own way gives pip's result for public projects, on the index that pip uses.
+
+    python -m benchmarks.like_pip [--cases poetry,FILE] [--pips pip,old-pip] [--wheels 200]
+
+First the files that dpip would choose are compared with those of `pip install --dry-run`; where it
+would leave the job to pip, the reason is printed. Then the wheels that the projects use most are
+installed one by one in both ways, and compared file for file. The exit code is 1 if anything
+differs. This measures no time, and needs no node. Source archives are built, as by pip.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+import tempfile
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING
+from unittest.mock import patch
+from urllib.parse import unquote, urlsplit
+
+from benchmarks.install import BIG5_BYTECODE
+from benchmarks.projects import PROJECTS
+from benchmarks.runs import RECORDING, live
+from tests.features.install.sides import Sides
+
+from dpip.features.install.fetching import PipFetcher
+from dpip.features.install.options import LeftToPip
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from dpip.resolver.installing import PipChoice
+
+CHOSEN = "the files are chosen"
+
+
+def choices_of_dpip(sides: Sides, case: Path) -> tuple[dict[str, str], str]:
+    """Return the pins by file name; or none, and why pip would do the job."""
+    found: dict[str, str] = {}
+
+    def note(_: object, choices: Sequence[PipChoice], *_more: object, **_named: object) -> None:
+        found.update(
+            (x.file.filename, f"{x.record.name}=={x.record.version}") for x in choices if x.file
+        )
+        raise LeftToPip(CHOSEN)
+
+    with patch.object(PipFetcher, "download", note):
+        reason = sides.by_dpip("download", "-d", "saved", "-r", str(case)).left_to_pip
+    return found, "" if reason == CHOSEN else reason
+
+
+def choices_of_pip(sides: Sides, case: Path) -> set[str]:
+    report = sides.folder / "report.json"
+    if sides.by_pip("install", "--dry-run", "--report", str(report), "-r", str(case)).code:
+        return set()
+    urls = (each["download_info"]["url"] for each in json.loads(report.read_bytes())["install"])
+    return {unquote(urlsplit(url).path).rpartition("/")[2] for url in urls}
+
+
+def compare_choices(sides: Sides, cases: Sequence[Path], used: Counter[str]) -> bool:
+    """Print a table, and count the wheels in `used`; return whether all choices were pip's."""
+    print("| project | dpip's own way |\n|---|---|")
+    taken, is_same = 0, True
+    for case in cases:
+        ours, reason = choices_of_dpip(sides, case)
+        result = f"no: {reason}"
+        if not reason:
+            different = ours.keys() ^ choices_of_pip(sides, case)
+            result = f"DIFFERS: {sorted(different)}" if different else f"pip's {len(ours)} files"
+            taken, is_same = taken + 1, is_same and not different
+            used.update(pin for filename, pin in ours.items() if filename.endswith(".whl"))
+        print(f"| {case.stem} | {result} |", flush=True)
+    print(f"\n{taken} of {len(cases)} take dpip's own way.")
+    return is_same
+
+
+def compare_wheels(sides: Sides, pins: Sequence[str]) -> bool:
+    """Print the wheels that are left to pip, and those that differ; return whether none does."""
+    same, different = 0, 0
+    for pin in pins:
+        try:
+            reason = sides.compare("install", "--no-deps", pin, ignored=BIG5_BYTECODE).left_to_pip
+        except AssertionError as error:
+            print(f"DIFFERS: {error}", flush=True)
+            different += 1
+        else:
+            same += not reason
+            print(f"{pin}: left to pip: {reason}\n" * bool(reason), end="", flush=True)
+    print(f"{same} of {len(pins)} wheels are installed by dpip as by pip; {different} differ.\n")
+    return not different
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--cases", default=",".join(PROJECTS))
+    parser.add_argument("--pips", default="pip")
+    parser.add_argument("--wheels", type=int, default=200)
+    parser.add_argument("--recording", type=Path, default=RECORDING)
+    args, is_same = parser.parse_args(), True
+    with live(args.recording) as bench:
+        cases = list(bench.requirements(args.cases))
+        for pip in args.pips.split(","):
+            with tempfile.TemporaryDirectory() as folder:
+                sides, used = Sides(Path(folder), pip), Counter[str]()
+                sides.environ = bench.environ | {
+                    "DPIP_HOME": folder,
+                    "PIP_CACHE_DIR": f"{folder}/pip",
+                }
+                with sides:
+                    is_same &= compare_choices(sides, cases, used)
+                    is_same &= compare_wheels(sides, [x for x, _ in used.most_common(args.wheels)])
+    return 0 if is_same else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
