@@ -278,7 +278,7 @@ def test_uv_takes_the_stored_release_right_after_the_network_is_gone(place: Plac
 
 
 def test_pip_keeps_no_page_that_an_offline_node_cannot_serve(place: Place) -> None:
-    download = (sys.executable, "-m", "dpip", "download", "-d", "out")
+    download = (sys.executable, "-m", "dpip", "download", "--use-pip", "-d", "out")
     place.run(*download, "needed==1.0")
     dpip("node", "stop")
     assert "needed-1.0" in place.run(*download, "needed", DPIP_OFFLINE="1")
@@ -289,7 +289,7 @@ def test_pip_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
     place.run(*PIP, "download", "needed", "-d", "out")
     assert dpip("rules", "route", "set", "needed", "private").returncode == 0
     with pytest.raises(AssertionError, match="No matching distribution"):
-        place.run(sys.executable, "-m", "dpip", "download", "needed", "-d", "out")
+        place.run(sys.executable, "-m", "dpip", "download", "--use-pip", "needed", "-d", "out")
 
 
 def test_uv_does_not_take_a_private_name_from_its_cache(place: Place) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.quantities import OFF
 from dpip.client.environment import OUTSIDE
 from dpip.features.install import decision
-from dpip.features.install.environment import PipCommand, Probe, read_settings
+from dpip.features.install.environment import PipCommand, PythonProbe, read_settings
 from dpip.features.install.options import LeftToPip, parse_arguments, with_settings
 from dpip.features.install.signals import Stopped, stopping_on_signals
 from dpip.features.install.with_pip import run_pip
@@ -68,9 +68,9 @@ class _Job:
         except LeftToPip:
             if arguments.command == "install":
                 # To compile, dpip must know where pip installs, and whether bytecode is wanted.
-                self._examine(arguments, Probe(self._command, arguments, self._environ))
+                self._examine(arguments, PythonProbe(self._command, arguments, self._environ))
             raise
-        probe = Probe(self._command, arguments, self._environ)
+        probe = PythonProbe(self._command, arguments, self._environ)
         # Only now: it takes as long as the probe, and pip's way needs none of it.
         from dpip.features.install import fast_way  # noqa: PLC0415 - slow
 
@@ -87,7 +87,7 @@ class _Job:
         decision.check_options(arguments)
 
     def _examine(
-        self, arguments: PipOptions, probe: Probe
+        self, arguments: PipOptions, probe: PythonProbe
     ) -> tuple[PipOptions, PythonFacts, PipFacts]:
         self._python = python = probe.answer()
         if python.pip is None:

@@ -83,7 +83,7 @@ class PipCommand:
                 self.python, self.pip_folder = Path(words[4]).absolute(), str(pip.parent)
 
 
-class Probe:
+class PythonProbe:
     """Runs `probe.py`. The command can go on importing its modules meanwhile."""
 
     def __init__(

@@ -74,7 +74,9 @@ def run(
     began = time.monotonic()
     is_install = options.command == "install"
     target = Path(python.prefix if is_install else options.get("dest", ".")).expanduser()
-    no_space = CannotWrite(f"no space left in {target}", hint="free some; nothing was changed")
+    no_space = CannotWrite(
+        f"no space left in {target}", hint="free disk space; nothing was changed"
+    )
     try:
         wanted = WantedPackages(options, pip, environ)
         decision.check_options(wanted.options)
@@ -90,6 +92,9 @@ def run(
         if error.errno in _NO_SPACE:
             raise no_space from None
         raise LeftToPip(str(error)) from None
+    except CannotWrite as error:
+        # A download has found the disk full.
+        raise CannotWrite(error.message, hint=no_space.hint) from None
     except DpipError as error:
         raise LeftToPip(error.message) from None
     except _DOUBTS as error:
