@@ -20,8 +20,8 @@ from urllib.parse import urlsplit
 
 from dpip.base.threads import in_parallel
 from dpip.features.pack.errors import CannotPack
-from dpip.resolver.bootstrap import wheel_install
 from dpip.resolver.errors import BuildFailed
+from dpip.resolver.installing import wheel_install
 from dpip.resolver.packing import (
     MAX_TRANSFERS,
     NETWORK_ERRORS,
