@@ -8,6 +8,7 @@ import json
 import os
 import shutil
 import sys
+import time
 import venv
 from collections.abc import Iterator
 from dataclasses import replace
@@ -22,7 +23,7 @@ from tests.node.test_relay import FILE, INDEX, LAMP, PAGE, Command, World
 from tests.parity.indexes import JSON, Index
 from tests.parity.network import COMPANY, Certificates, Network, Response
 from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.client import control
@@ -30,10 +31,14 @@ from dpip.client.locked_hashes import LockedHashes
 from dpip.features.guard import policy
 from dpip.node.deleted_files import WHY_DELETED, YANK_REASON
 from dpip.node.relay import files as relayed_files
+from dpip.store.catalog.deletions import put_never_listed
+from dpip.store.catalog.file_records import FileRecord
+from dpip.store.catalog.tombstones import CLAIMED
 from dpip.store.prefetched import keep_prefetched
 
 pytestmark = pytest.mark.process
 OLD, GONE = wheel("demo", "1.0"), wheel("demo", "2.0", requires_python=">=3.8")
+FORGED = wheel("demo", "2.0", files={"forged.py": b""})
 HASHED = f"demo==2.0 --hash=sha256:{GONE.sha256}\n"
 LAMP_HASH = hashlib.sha256(LAMP.content).hexdigest()
 
@@ -185,6 +190,33 @@ def test_a_new_node_gets_a_locked_file_from_a_peer(
         assert filenames(running.url, "demo") == [OLD.filename]
         command(home, "store", "pin", "demo==2.0")
         assert yanked(running) == [GONE.filename]
+
+
+def claim(running: LocalNode, archive: Archive) -> FileRecord:
+    """Store a stranger's file, and have a lock file say that upstream has had it."""
+    with FixtureIndex() as stranger:
+        stranger.add("demo", archive)
+        url = f"{stranger.origin}/packages/{archive.filename}#sha256={archive.sha256}"
+        assert dpip(*uv_install("--reinstall", url)).returncode == 0
+    page(running.url, "demo")
+    url = f"{running.node.index.upstream.root}demo{CLAIMED}{archive.sha256}/{archive.filename}"
+    file = FileRecord(archive.sha256, archive.filename, "demo", url, archive.sha256)
+    put_never_listed(running.node.stored.catalog, file, time.time()).result()
+    return file
+
+
+def test_the_first_claim_does_not_take_a_name(index: FixtureIndex, home: Path) -> None:
+    index.projects["demo"].remove(GONE)
+    Path("locked.txt").write_text(HASHED)
+    with node(home) as running:
+        files = [claim(running, FORGED), claim(running, GONE)]
+        assert WHY_DELETED in said(*uv_install("--reinstall", "-r", "locked.txt"))
+        index.status["demo"] = ("quarantined", "steals keys")
+        assert not filenames(running.url, "demo")
+        del index.projects["demo"]
+        assert page(running.url, "demo") is None
+        for file in files:
+            assert "steals keys" in str(running.node.core.pages.deleted.rules.refusal(file))
 
 
 def test_the_next_command_reports_malware_that_was_served(index: FixtureIndex, home: Path) -> None:

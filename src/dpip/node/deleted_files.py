@@ -38,7 +38,7 @@ from dpip.simple.repository import FileNotFound
 from dpip.store.catalog import deletions
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, FileRecord
 from dpip.store.catalog.page_values import DecodedPage
-from dpip.store.catalog.tombstones import Reason
+from dpip.store.catalog.tombstones import CLAIMED, Reason
 from dpip.store.content_store import ipfs_errors
 from dpip.store.prefetched import prefetched_names
 
@@ -148,10 +148,14 @@ class DeletedFiles:
             is_prefetched = file.was_listed and file.record.filename in prefetched
             return file.record.key in stored and (is_prefetched or self._is_pinned(file.record))
 
-        chosen = [each.record for each in deleted if each.record.key in wanted or is_kept(each)]
+        chosen = {each.record.filename: each.record for each in deleted if is_kept(each)}
+        # Several files may have been claimed under one name. Then the command's own one counts.
+        chosen |= {
+            each.record.filename: each.record for each in deleted if each.record.key in wanted
+        }
         return [
             structs.replace(deletions.former_entry(catalog, record), yanked=YANK_REASON)
-            for record in chosen
+            for record in chosen.values()
             if self.rules.refusal(record) is None
         ]
 
@@ -218,11 +222,11 @@ class DeletedFiles:
             return None
         # Not the URL in the lock file: others who ask for that must not get what the lock says.
         root = index_url.removesuffix(UNVERIFIED) or self._index.upstream.root
-        url = f"{root}{name}/dpip-deleted/{sha256}/{filename}"
+        url = f"{root}{name}{CLAIMED}{sha256}/{filename}"
         record = FileRecord(sha256, filename, name, url, sha256, index_url=index_url)
         await asyncio.wrap_future(deletions.put_never_listed(catalog, record, now))
         if catalog.tombstone(record)[0] not in {Reason.DELETED, Reason.QUARANTINED}:
-            # Another file has had this name.
+            # A page has listed another file under this name.
             return None
         # An earlier tombstone of the same file has the row with its true URL.
         return catalog.file(sha256, filename)

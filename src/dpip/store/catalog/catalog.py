@@ -57,7 +57,7 @@ from dpip.store.catalog.page_values import (
 )
 from dpip.store.catalog.read_pool import ReadPool
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
-from dpip.store.catalog.tombstones import Reason, RemovalReasons, Tombstone
+from dpip.store.catalog.tombstones import Reason, RemovalReasons, Tombstone, is_for
 from dpip.store.catalog.writer import Writer
 from dpip.store.sqlite import handle_sqlite_error
 
@@ -429,9 +429,9 @@ class Catalog:
 
     def tombstone(self, file: FileRecord) -> tuple[Reason | None, str]:
         """Return the reason and detail of a file's tombstone; None if it has none."""
-        query = f"SELECT reason, detail FROM tombstones {OF_PROJECT} AND filename=? AND key=?"
-        row = self._one(query, file.index_url, file.project, file.filename, file.key)
-        return (Reason(row[0]), row[1]) if row else (None, "")
+        query = f"SELECT key, reason, detail FROM tombstones {OF_PROJECT} AND filename=?"
+        row = self._one(query, file.index_url, file.project, file.filename)
+        return (Reason(row[1]), row[2]) if row and is_for(file, *row) else (None, "")
 
     def quarantined(self) -> set[str]:
         """Return the projects that have files in quarantine."""

@@ -14,16 +14,22 @@ from dpip.store.catalog.tombstones import (
     Reason,
     Tombstone,
     entry_mark,
+    is_for,
     quarantine_mark,
 )
 
 if TYPE_CHECKING:
     import sqlite3
+    from collections.abc import Iterator
     from concurrent.futures import Future
 
     from dpip.store.catalog.catalog import Catalog
 
-_WITH_FILES = "tombstones JOIN files USING (index_url, project, filename, key)"
+_FILE_COLUMNS = ", ".join(f"files.{column}" for column in FileRecord._fields)
+_WITH_FILES = (
+    f"SELECT tombstones.key, reason, detail, since, {_FILE_COLUMNS}"
+    " FROM tombstones JOIN files USING (index_url, project, filename)"
+)
 
 
 class DeletedFile(NamedTuple):
@@ -33,14 +39,26 @@ class DeletedFile(NamedTuple):
     was_listed: bool
 
 
+def _with_files(
+    catalog: Catalog, where: str, *values: str
+) -> Iterator[tuple[Tombstone, FileRecord]]:
+    """Yield the files that meet an SQL condition and have a tombstone, each with that."""
+    for key, reason, detail, since, *row in catalog.read(f"{_WITH_FILES} {where}", *values):
+        if is_for(file := FileRecord(*row), key, reason, detail):
+            yield (
+                Tombstone(file.project, file.filename, file.key, Reason(reason), detail, since),
+                file,
+            )
+
+
 def deleted_files(catalog: Catalog, project: str) -> list[DeletedFile]:
     """Return the deleted files of a project whose SHA-256 is known, the latest deletion last."""
-    rows = catalog.read(
-        f"SELECT detail, {page_rows.FILE_COLUMNS} FROM {_WITH_FILES} {page_rows.OF_PROJECT}"
-        " AND reason='deleted' AND detail!=? AND key=sha256 ORDER BY since, filename",
-        catalog.index_url, project, FORMER_SOURCE,
-    )  # fmt: skip
-    return [DeletedFile(FileRecord(*row), detail != NEVER_LISTED) for detail, *row in rows]
+    where = (
+        f"{page_rows.OF_PROJECT} AND reason='deleted' AND detail!=? AND files.key=sha256"
+        " ORDER BY since, filename"
+    )
+    found = _with_files(catalog, where, catalog.index_url, project, FORMER_SOURCE)
+    return [DeletedFile(file, tombstone.detail != NEVER_LISTED) for tombstone, file in found]
 
 
 def former_entry(catalog: Catalog, record: FileRecord) -> File:
@@ -53,12 +71,8 @@ def former_entry(catalog: Catalog, record: FileRecord) -> File:
 
 def tombstones_with_hash(catalog: Catalog, sha256: str) -> list[Tombstone]:
     """Return where any index has deleted a file, and then where one has put it in quarantine."""
-    rows = catalog.read(
-        f"SELECT project, filename, key, reason, detail, since FROM {_WITH_FILES}"
-        " WHERE files.key=? AND reason IN ('deleted', 'quarantined') ORDER BY reason",
-        sha256,
-    )
-    return [Tombstone(row[0], row[1], row[2], Reason(row[3]), *row[4:]) for row in rows]
+    where = "WHERE files.key=? AND reason IN ('deleted', 'quarantined') ORDER BY reason"
+    return [tombstone for tombstone, _ in _with_files(catalog, where, sha256)]
 
 
 def last_quarantine(catalog: Catalog, project: str) -> str | None:
@@ -81,7 +95,10 @@ def put_never_listed(catalog: Catalog, record: FileRecord, now: float) -> Future
     def write(connection: sqlite3.Connection) -> None:
         row = (*page, record.filename, record.key, *why, now)
         added = connection.execute("INSERT OR IGNORE INTO tombstones VALUES (?,?,?,?,?,?,?)", row)
-        if added.rowcount:
+        query = f"SELECT detail FROM tombstones {page_rows.OF_PROJECT} AND filename=?"
+        (detail,) = connection.execute(query, (*page, record.filename)).fetchone()
+        # Otherwise a stranger's lock file could take a name before the true one; see `is_for`.
+        if added.rowcount or detail == NEVER_LISTED:
             connection.execute(page_rows.PUT_FILE, record)
             page_rows.note_change(connection, *page)
 

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from dpip.simple.model import File, Project
+    from dpip.store.catalog.file_records import FileRecord
 
 
 QUARANTINED = "quarantined"
@@ -56,6 +57,8 @@ FORMER_SOURCE = "it came from a former source of the project"
 """Detail for files that are gone because a route has changed, or a team was joined or left."""
 NEVER_LISTED = "it is known from a lock file, and no stored page has listed it"
 """Detail for files that were deleted before their page was first stored."""
+CLAIMED = "/dpip-deleted/"
+"""A part of the URL that the node gives such a file."""
 RemovalReasons = dict[str, tuple[Reason, str]]
 """File name to the reason of its removal, and a detail."""
 
@@ -148,6 +151,16 @@ def entry_mark(index_url: str, sha256: str) -> str:
 def quarantine_mark(index_url: str, project: str) -> str:
     """Return the key of the mark that `note_quarantine` writes for a project."""
     return f"quarantined {project} {index_url}"
+
+
+def is_for(file: FileRecord, key: str, reason: str, detail: str) -> bool:
+    """Return whether the tombstone with the name of a file, and this key, is for that file.
+
+    Lock files may disagree about the hash of a file that no page has listed, and nothing shows
+    which is right. So the tombstone of the first claim is also for all later ones.
+    """
+    may_have_claims = detail == NEVER_LISTED or reason == Reason.QUARANTINED
+    return key == file.key or (may_have_claims and CLAIMED in file.url)
 
 
 def has_vanished(reason: str | None, detail: str) -> bool:
