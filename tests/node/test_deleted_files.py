@@ -185,10 +185,10 @@ def test_a_new_node_gets_a_locked_file_from_a_peer(
         assert WHY_DELETED in said(*words)
         catalog = running.node.stored.catalog
         assert catalog.is_stored(GONE.sha256)
-        # Only a lock file says that upstream has had it, so others get it only after a pin.
+        # Only a lock file says that upstream has had it, so others get it only after its own pin.
         keep_prefetched(catalog, "install", tmp_path, [GONE.filename], replace=True)
         assert filenames(running.url, "demo") == [OLD.filename]
-        command(home, "store", "pin", "demo==2.0")
+        command(home, "store", "pin", GONE.filename)
         assert yanked(running) == [GONE.filename]
 
 
@@ -217,6 +217,25 @@ def test_the_first_claim_does_not_take_a_name(index: FixtureIndex, home: Path) -
         assert page(running.url, "demo") is None
         for file in files:
             assert "steals keys" in str(running.node.core.pages.deleted.rules.refusal(file))
+
+
+def test_pinning_a_project_adopts_no_file_that_only_a_lock_file_names(
+    index: FixtureIndex, home: Path
+) -> None:
+    index.projects["demo"].remove(GONE)
+    with node(home) as running:
+        claim(running, FORGED)
+        command(home, "store", "pin", "demo", "demo==2.0")
+        assert not yanked(running)
+        line = said(*uv_install("--reinstall", "demo==2.0"), fails=True)
+        assert f"if you trust that lock file, run `dpip store pin {FORGED.filename}`" in line
+
+        claim(running, GONE)
+        command(home, "store", "pin", GONE.filename)
+        assert not yanked(running), "two files have this name"
+        command(home, "store", "pin", GONE.sha256)
+        [file] = [each for each in (page(running.url, "demo") or {})["files"] if each.get("yanked")]
+        assert file["hashes"] == {"sha256": GONE.sha256}
 
 
 def test_the_next_command_reports_malware_that_was_served(index: FixtureIndex, home: Path) -> None:

@@ -14,6 +14,9 @@ Even then, a file that a rule blocks or that was in quarantine stays away.
 The node knows of a deletion by the tombstone that it writes when a page changes. A node that has
 never seen the file on the page writes one when a lock file names it (`note_unlisted`). For that it
 needs the name of the file, which a `--hash` does not give: peers are asked for it.
+
+Such a claim may be a stranger's, about a file of the stranger's own. So it reaches the pages of
+other commands only if the owner pins that very file, by its name or its hash.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, FileRecord
 from dpip.store.catalog.page_values import DecodedPage
 from dpip.store.catalog.tombstones import CLAIMED, Reason
 from dpip.store.content_store import ipfs_errors
-from dpip.store.prefetched import prefetched_names
+from dpip.store.prefetched import prefetched_names, stored_hashes
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
@@ -146,7 +149,7 @@ class DeletedFiles:
         def is_kept(file: DeletedFile) -> bool:
             # Prefetching a stranger's project must not add a release to anybody else's page.
             is_prefetched = file.was_listed and file.record.filename in prefetched
-            return file.record.key in stored and (is_prefetched or self._is_pinned(file.record))
+            return file.record.key in stored and (is_prefetched or self._is_allowed_by_pin(file))
 
         chosen = {each.record.filename: each.record for each in deleted if is_kept(each)}
         # Several files may have been claimed under one name. Then the command's own one counts.
@@ -159,7 +162,15 @@ class DeletedFiles:
             if self.rules.refusal(record) is None
         ]
 
-    def _is_pinned(self, record: FileRecord) -> bool:
+    def _is_allowed_by_pin(self, file: DeletedFile) -> bool:
+        # `dpip store pin lamp` pins whatever is stored under that name, wherever it came from.
+        is_believed = file.was_listed or deletions.is_vouched_for(
+            self._stored.catalog, file.record.key
+        )
+        return is_believed and self.is_pinned(file.record)
+
+    def is_pinned(self, record: FileRecord) -> bool:
+        """Return whether the owner has pinned a file, and it is stored under its name. Blocks."""
         with ipfs_errors():
             archive = self._stored.contents.find(record.key)
             if archive is None or archive.filename != record.filename:
@@ -237,19 +248,30 @@ class DeletedFiles:
         """Return why the stored files that an index has deleted are not on its page. Blocks."""
         catalog = self._stored.catalog
         files = [
-            each.record
+            each
             for url in (OWN_INDEX, *catalog.indexes(name))
             for each in self._deleted(url, name)
-            if catalog.is_stored(each.record.key) and not self._is_pinned(each.record)
+            if catalog.is_stored(each.record.key) and not self._is_allowed_by_pin(each)
         ]
-        allowed = [file.filename for file in files if self.rules.refusal(file) is None]
+        allowed = [each for each in files if self.rules.refusal(each.record) is None]
         if not allowed:
-            return self.rules.refusal(files[-1]) if files else None
-        version = version_in(allowed[-1])
-        subject = f"{name}=={version}" if version else allowed[-1]
+            return self.rules.refusal(files[-1].record) if files else None
+        names = [each.record.filename for each in allowed if each.was_listed]
+        if not names:
+            return self._only_claimed(allowed[-1].record)
+        version = version_in(names[-1])
+        subject = f"{name}=={version}" if version else names[-1]
         return FileNotFound(
-            f"the index has deleted {', '.join(allowed[-MAX_NAMED:])}, but the node has a copy",
+            f"the index has deleted {', '.join(names[-MAX_NAMED:])}, but the node has a copy",
             hint=f"{WHY_DELETED}; to allow it, run `dpip store pin {subject}`",
+        )
+
+    def _only_claimed(self, file: FileRecord) -> FileNotFound:
+        is_unique = stored_hashes(self._stored.catalog, [file.filename]) == {file.key}
+        return FileNotFound(
+            f"the node has {file.filename}, but only a lock file says that the index has had it",
+            hint=f"{WHY_DELETED}; if you trust that lock file, run"
+            f" `dpip store pin {file.filename if is_unique else file.key}`",
         )
 
 

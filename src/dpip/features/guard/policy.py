@@ -42,7 +42,7 @@ from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
 from dpip.store.catalog import deletions
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL
-from dpip.store.catalog.tombstones import QUARANTINED, Reason, has_vanished
+from dpip.store.catalog.tombstones import NEVER_LISTED, QUARANTINED, Reason, has_vanished
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -262,7 +262,12 @@ class Guard:
         gone = [
             each for each in self.catalog.tombstones(name) if has_vanished(each.reason, each.detail)
         ]
-        kept = self.catalog.stored_keys(each.key for each in gone if each.reason is Reason.DELETED)
+        # No pin is recommended for a file that only a lock file names: it may be a stranger's.
+        kept = self.catalog.stored_keys(
+            each.key
+            for each in gone
+            if each.reason is Reason.DELETED and each.detail != NEVER_LISTED
+        )
         # A release has one alarm: the last. That should be about the file that the node has.
         gone.sort(key=lambda each: each.key in kept)
         found = [

@@ -86,6 +86,20 @@ def quarantined_elsewhere(catalog: Catalog) -> set[str]:
     return {name for (name,) in catalog.read(query)}
 
 
+def vouch_for(catalog: Catalog, sha256: str) -> None:
+    """Note that the owner believes a lock file which says that an index has had a file.
+
+    Nothing happens if none has said so yet: the owner may merely have wanted to keep the file.
+    """
+    if any(each.detail == NEVER_LISTED for each in tombstones_with_hash(catalog, sha256)):
+        catalog.set_mark(f"vouched {sha256}", "").result()
+
+
+def is_vouched_for(catalog: Catalog, sha256: str) -> bool:
+    """Return whether `vouch_for` has noted a file."""
+    return catalog.get_mark(f"vouched {sha256}") is not None
+
+
 def put_never_listed(catalog: Catalog, record: FileRecord, now: float) -> Future[None]:
     """Record a file that was gone before its page was first stored. An earlier tombstone stays."""
     quarantine = last_quarantine(catalog, record.project)

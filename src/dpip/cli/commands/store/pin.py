@@ -17,9 +17,14 @@ from dpip.cli.streams import print_summary
 from dpip.client import installed_archives
 from dpip.client.installed_archives import matching_archives
 from dpip.ipfs import CID
+from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import PIN, Pins
 from dpip.ipfs.errors import InvalidCid
+from dpip.simple.filenames import release_of
+from dpip.store.catalog.deletions import vouch_for
 from dpip.store.content_store import opened
+from dpip.store.databases import Databases
+from dpip.store.prefetched import stored_hashes
 
 if TYPE_CHECKING:
     import argparse
@@ -73,6 +78,7 @@ def run(args: argparse.Namespace) -> int:
                 )
             for root in roots:
                 pins.add(root, args.name)
+            _vouch_for_single_files(loaded, args.what)
             changed = len(roots)
         else:
             name = None if args.all_names else args.name
@@ -89,6 +95,17 @@ def run(args: argparse.Namespace) -> int:
         answer |= {"taken": found.taken, "missing": found.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
+
+
+def _vouch_for_single_files(loaded: Settings, words: list[str]) -> None:
+    """Let the files that are named one by one return to their page; see `node/deleted_files.py`."""
+    if words := [word for word in words if is_sha256(word) or release_of(word)]:
+        with Databases(loaded.home) as databases:
+            for word in words:
+                hashes = {word} if is_sha256(word) else stored_hashes(databases.catalog, [word])
+                # Of two files with one name, one is forged.
+                if len(hashes) == 1:
+                    vouch_for(databases.catalog, hashes.pop())
 
 
 def _name_other_pins(pins: Pins, roots: list[CID]) -> None:
@@ -112,7 +129,7 @@ def _list(archives: Archives, *, as_json: bool) -> None:
 
 def _roots(loaded: Settings, archives: Archives, what: str, fetch: bool, /) -> list[CID]:
     """Return the roots that a word names; with `fetch`, all that is below them is stored."""
-    if len(what) == 64 and all(letter in "0123456789abcdef" for letter in what):
+    if is_sha256(what):
         archive = archives.add(what) if archives.files.find(what) else archives.find(what)
     else:
         archive = archives.named(what)
