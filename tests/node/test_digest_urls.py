@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from pip._internal.models.index import PyPI
+from tests.ipfs.s3 import s3_server
 from tests.node.nodes import LocalNode, dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
@@ -188,6 +189,24 @@ def test_the_digest_refutes_the_hash_in_a_lock_file(world: World) -> None:
             assert not second.node.stored.catalog.is_stored(forged.sha256)
         for _ in ("only the forged one is stored", "both are"):
             assert world.get(first, LAMP, "relay", forged.sha256) == (200, LAMP.content)
+
+
+@pytest.mark.full
+def test_the_digest_refutes_a_copy_in_the_bucket(world: World) -> None:
+    forged = wheel("lamp", "1.0", files={"forged.py": b""})
+    with s3_server(world.folder / "s3") as server:
+        bucket = {"DPIP_ARCHIVE_URL": server.bucket("shared")}
+        for file in (forged, LAMP):
+            world.index.projects["lamp"] = [file]
+            with world.node(**bucket) as first:
+                assert world.get(first, file, "relay", file.sha256) == (200, file.content)
+                first.wait_until_idle()
+        with world.node(name="b", **bucket) as second:
+            assert world.get(second, LAMP, "relay", forged.sha256) != (200, forged.content)
+            assert not second.node.stored.catalog.is_stored(forged.sha256)
+            downloads = world.asked().count("file")
+            assert world.get(second, LAMP, "relay", LAMP.sha256) == (200, LAMP.content)
+            assert world.asked().count("file") == downloads
 
 
 def test_a_file_from_elsewhere_is_shown_to_have_the_digest(world: World) -> None:

@@ -315,9 +315,7 @@ class Downloader:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
         part, sha256 = self._part(record), found.sha256
         detail, path = "", record.digest_path
-        # Without a page, the SHA-256 is only a caller's word, and a peer may have such a file. So
-        # the digest in the URL is checked too.
-        if path is not None and record.index_url in BY_URL and path.blake2b != found.blake2b:
+        if record.required_blake2b not in {"", found.blake2b}:
             detail = "its BLAKE2b differs from the one in its URL"
         elif record.sha256 is not None and sha256 != record.sha256:
             detail = f"expected SHA-256 {record.sha256}, got {sha256}"

@@ -159,8 +159,10 @@ class _BucketReader(BlobReader):
         del sink
         if last_resort:
             return False
-        filename, max_size = self._request.record.filename, self._request.max_size
-        found = await asyncio.to_thread(self._bucket.adopt, self._sha256, filename, max_size)
+        record, max_size = self._request.record, self._request.max_size
+        found = await asyncio.to_thread(
+            self._bucket.adopt, self._sha256, record.filename, max_size, record.required_blake2b
+        )
         return found is not None and StoredCopy(found[0], str(found[1]))
 
     async def close(self, used: int | None) -> None:

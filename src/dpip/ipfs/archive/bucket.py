@@ -157,17 +157,27 @@ class BucketArchives:
             if not self._is_paused() and self._entry(sha256) is not None:
                 self._mark_public(sha256)
 
-    def adopt(self, sha256: str, filename: str, max_size: int) -> tuple[StoredArchive, CID] | None:
+    def adopt(
+        self, sha256: str, filename: str, max_size: int, blake2b: str = ""
+    ) -> tuple[StoredArchive, CID] | None:
         """Add an archive that another home has shared; None if the bucket has no good copy."""
         if self._is_paused():
             return None
-        hasher = FileHasher()
+        hasher, digest = FileHasher(), hashlib.blake2b(digest_size=32)
+
+        def update(data: bytes) -> None:
+            hasher.update(data)
+            if blake2b:
+                digest.update(data)
+
         try:
             check_names(sha256, filename)
             # Without this mark it may be a private package, which knowing its hash must not reveal.
             with self._errors():
                 self._bucket.head(f"{sha256}/public")
-            entry = self._verify(sha256, filename, max_size, hasher.update)
+            entry = self._verify(sha256, filename, max_size, update)
+            if blake2b and digest.hexdigest() != blake2b:
+                return None
             self._claim(sha256)
             return self._add_entry(sha256, entry), hasher.finish().cid
         except (FileNotFoundError, InvalidArgument):

@@ -125,8 +125,13 @@ class SharedArchiveStore(ArchiveStore, Protocol):
         """Let other homes adopt an archive. Never raises."""
         ...
 
-    def adopt(self, sha256: str, filename: str, max_size: int) -> tuple[StoredArchive, CID] | None:
-        """Verify and add an archive that another home has shared, or return None."""
+    def adopt(
+        self, sha256: str, filename: str, max_size: int, blake2b: str = ""
+    ) -> tuple[StoredArchive, CID] | None:
+        """Verify and add an archive that another home has shared, or return None.
+
+        If `blake2b` is given, the archive must have that BLAKE2b-256 digest too.
+        """
         ...
 
     def catch_up(self, stop: Callable[[], bool]) -> None:

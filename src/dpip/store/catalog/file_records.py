@@ -70,6 +70,16 @@ class FileRecord(NamedTuple):
         return DigestPath.of(self.url) if self.is_shareable else None
 
     @property
+    def required_blake2b(self) -> str:
+        """The digest that its content must have besides any SHA-256, or an empty text.
+
+        Without a page, the SHA-256 is only a caller's word, and a peer or a bucket may have such a
+        file. So the digest in the URL has to be right too.
+        """
+        path = self.digest_path
+        return path.blake2b if path is not None and self.index_url in BY_URL else ""
+
+    @property
     def is_known_by_digest(self) -> bool:
         """Whether the digest in its URL stands in for its SHA-256."""
         return self.key.startswith(DIGEST_KEY)
