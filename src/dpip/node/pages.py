@@ -13,6 +13,8 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
+from cachetools import LRUCache
+
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
 from dpip.cache.pages.cache import PageCache
@@ -39,6 +41,8 @@ if TYPE_CHECKING:
 
 FIRST_PAUSE = 1.0
 """Seconds between a failure of an index and the next request. Installers retry five times."""
+MAX_INDEX_CACHES = 1000
+"""Caches of other indexes, which strangers can make up. Their pages stay in the catalog."""
 
 
 class RemoteFiles(Protocol):
@@ -79,7 +83,7 @@ class Pages:
         )
         self.upstream = PageCache(stored.catalog, client, self.writes, settings.timeouts)
         self._of_sources = {DEFAULT_SOURCE: self.upstream}
-        self._of_indexes: dict[str, PageCache] = {}
+        self._of_indexes: LRUCache[str, PageCache] = LRUCache(MAX_INDEX_CACHES)
 
     def apply_layers(self) -> None:
         """Get upstream's pages and files through the layers of the index, as they are now."""

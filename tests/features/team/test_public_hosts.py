@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tomllib
 from pathlib import Path
+from unittest import mock
 from urllib.parse import urljoin
 
 import aiohttp
@@ -24,6 +25,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import location_of
 from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.features.guard.rules import Action
+from dpip.node.relay import public_indexes
 
 CPU, CUDA = wheel("lamp", "1.0", size=1000), wheel("lamp", "1.0", size=1001)
 SECRET = wheel("acme", "1.0")
@@ -129,6 +131,19 @@ async def test_a_server_is_no_open_proxy(office: Office) -> None:
     secrets = {"cookie": "a=b", INDEX_AUTHORIZATION: basic("me", "secret")}
     assert await ask(office, file_at(listed), **secrets) == CPU.content
     assert not any(seen.headers.keys() & {"cookie", "authorization"} for seen in listed.requests)
+
+
+@in_office()
+async def test_made_up_indexes_leave_room_for_real_ones(office: Office) -> None:
+    first, second = listed_index(office), listed_index(office)
+    defaults = office.server.core.defaults
+    # With a path, an entry names no index, and those are exempt from the limit.
+    defaults.public_hosts = PublicHosts([f"{each.origin}/*" for each in (first, second)])
+    with mock.patch.object(public_indexes, "MAX_INDEXES", 1):
+        for number in range(3):
+            assert await ask(office, f"{first.origin}/{number}/simple/lamp/") == 404
+        assert isinstance(await ask(office, f"{first.url}lamp/"), bytes)
+        assert await ask(office, f"{second.url}lamp/") == 504
 
 
 @in_office()

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 MAX_INDEXES = 1000
-"""Indexes that callers may name. Any path on a host may be one, and each takes memory."""
+"""Indexes whose pages are relayed. Any path on a host may be one, and each takes memory."""
 
 
 @dataclass(frozen=True)
@@ -142,7 +142,7 @@ class PublicIndexes:
         if request.url != address.url:
             # Each spelling of a name would be a request to the host.
             return Response(None, 301, {"location": self._link(request, address.url)})
-        self._admit(address.root)
+        self._check_room(address.root)
         try:
             page = await self._pages.filtered(request, address)
         except IndexRefusal as refusal:
@@ -154,6 +154,8 @@ class PublicIndexes:
             if status in {403, 404}:
                 raise unknown from None
             raise UpstreamUnavailable(f"{address.url} returned {status}") from None
+        # Only now, or strangers could use up the limit with paths that they make up.
+        self._roots.add(address.root)
         if not _is_anonymous(page.content):
             # In an outage, the cache falls back on any stored page.
             raise UpstreamUnavailable(f"{address.url} cannot be fetched")
@@ -162,13 +164,12 @@ class PublicIndexes:
         )
         return with_notes(relayed(request, response, page.name, is_stale=page.is_stale), page)
 
-    def _admit(self, root: str) -> None:
+    def _check_room(self, root: str) -> None:
         """Raise UpstreamUnavailable for one index too many."""
         is_named = root in self._defaults.public_hosts.indexes
         if root not in self._roots and not is_named and len(self._roots) >= MAX_INDEXES:
             hint = "name this one as an index in the setting public_hosts"
             raise UpstreamUnavailable("this node relays too many indexes", hint=hint)
-        self._roots.add(root)
 
     def _link(self, request: ToolRequest, url: str) -> str:
         """Return a link to this node for a listed URL. Clients fetch all others themselves."""
