@@ -23,6 +23,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.base.http.credentials import basic
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import location_of
+from dpip.cache.files.downloads import MAX_ATTEMPTS
 from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.features.guard.rules import Action
 from dpip.node.relay import public_indexes
@@ -144,6 +145,19 @@ async def test_made_up_indexes_leave_room_for_real_ones(office: Office) -> None:
             assert await ask(office, f"{first.origin}/{number}/simple/lamp/") == 404
         assert isinstance(await ask(office, f"{first.url}lamp/"), bytes)
         assert await ask(office, f"{second.url}lamp/") == 504
+
+
+@in_office()
+async def test_made_up_hashes_do_not_repeat_a_download(office: Office) -> None:
+    index = listed_index(office)
+    urls = [f"{file_at(index)}?sha256={number:064x}" for number in range(20)]
+    # The pause is longer after each failure. This clock keeps it from ending.
+    with mock.patch.object(office.server.core.downloader, "_now", return_value=1.0):
+        answers = await asyncio.gather(*(ask(office, url) for url in urls[:10]))
+        answers += [await ask(office, url) for url in urls[10:]]
+        assert all(isinstance(answer, int) for answer in answers)
+        assert downloads(index) == MAX_ATTEMPTS + 1
+        assert await ask(office, f"{file_at(index)}?sha256={CPU.sha256}") == CPU.content
 
 
 @in_office()

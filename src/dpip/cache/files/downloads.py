@@ -29,7 +29,7 @@ from dpip.simple.client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.catalog.url_contents import UrlContent, note_content
+from dpip.store.catalog.url_contents import UrlContent, note_content, url_digest
 from dpip.store.soundness import is_sound, wrong_hash
 
 if TYPE_CHECKING:
@@ -61,11 +61,15 @@ MAX_FOLLOW_UP_DELAY = 5.0
 
 @dataclass(frozen=True, slots=True)
 class _InvalidFile:
-    """A file with a wrong hash in `times` consecutive requests, last at `failed_at` (epoch)."""
+    """A file with a wrong hash in `times` consecutive requests, last at `failed_at` (epoch).
+
+    `sent` is the SHA-256 that it had the last time, if it was complete.
+    """
 
     times: int
     failed_at: float
     message: str
+    sent: str
 
     def retry_in(self, now: float) -> float:
         """Return the seconds until upstream is asked again: at first 0, then 4, 16, 64 …"""
@@ -109,8 +113,10 @@ class Downloader:
         self._audience = audience
         self.editions = Editions(catalog)
         self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
-        """By `_download_id`, as is `_running`."""
+        """By `_origin_id`, as is `_busy_origins`."""
+        self._busy_origins: set[str] = set()
         self._running: dict[str, PartialDownload] = {}
+        """By `_download_id`."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._following_up: set[asyncio.Task[None]] = set()
         self._none_running = asyncio.Event()
@@ -157,6 +163,8 @@ class Downloader:
             part, error = self._part(record), self._origin_error(record)
             request = FileRequest(record, part, self._max_size, origin, shareable, error)
             download = self._running[_download_id(record)] = PartialDownload(record.key)
+            if error is None:
+                self._busy_origins.add(_origin_id(record))
             self._none_running.clear()
             self._traffic.start_download(record.key)
             self._run_in_background(
@@ -207,6 +215,8 @@ class Downloader:
             raise
         finally:
             del self._running[_download_id(record)]
+            if request.origin_error is None:
+                self._busy_origins.discard(_origin_id(record))
             if not self._running:
                 self._none_running.set()
 
@@ -248,9 +258,11 @@ class Downloader:
             # Without a hash, nothing proves that the old part belongs to the same file.
             await self._drop_part(record, download)
         for attempt in range(1, MAX_ATTEMPTS + 1):
+            sent = ""
             try:
                 found = await transfer.run()
                 if not isinstance(found, StoredCopy):
+                    sent = found.sha256
                     return await self._store(record, found, transfer)
                 # Another home has put the file into the shared bucket, so nothing was transferred.
                 await self._record(record, found.archive, found.cid, transfer)
@@ -262,7 +274,7 @@ class Downloader:
                 await self._drop_part(record, download)
                 if not again:
                     if is_retryable(error):
-                        await self._note_invalid(record, error)
+                        await self._note_invalid(record, error, sent)
                     raise
             else:
                 return found.archive
@@ -280,7 +292,7 @@ class Downloader:
             return True
         # A wrong hash may be a flipped bit, but a file above the size limit stays too large. One
         # that was wrong for the last request too is probably wrong at its host.
-        return is_retryable(error) and _download_id(record) not in self._invalid
+        return is_retryable(error) and _origin_id(record) not in self._invalid
 
     async def _drop_part(self, record: FileRecord, download: PartialDownload) -> None:
         """Delete a partial file that is wrong or unused; clients may have received bytes of it."""
@@ -289,19 +301,24 @@ class Downloader:
         download.resumed = False
         await asyncio.to_thread(delete_part, self._part(record))
 
-    async def _note_invalid(self, record: FileRecord, error: UpstreamInvalid) -> None:
+    async def _note_invalid(self, record: FileRecord, error: UpstreamInvalid, sent: str) -> None:
         """Remember that upstream's file has a wrong hash, to wait longer before each retry.
 
         Its page is expired as well: the file may have been replaced.
         """
         await asyncio.wrap_future(self._catalog.expire_page_of(record))
-        before = self._invalid.pop(_download_id(record), None)
+        before = self._invalid.pop(_origin_id(record), None)
         times = before.times + 1 if before else 1
-        self._invalid[_download_id(record)] = _InvalidFile(times, self._now(), error.message)
+        self._invalid[_origin_id(record)] = _InvalidFile(times, self._now(), error.message, sent)
 
     def _origin_error(self, record: FileRecord) -> DpipError | None:
         """Return the error for a file whose origin is not asked again yet, or None."""
-        previous = self._invalid.get(_download_id(record))
+        if _origin_id(record) in self._busy_origins:
+            return UpstreamInvalid(f"{record.filename} is being downloaded with another hash")
+        previous = self._invalid.get(_origin_id(record))
+        if previous and record.index_url in BY_URL and previous.sent == record.sha256:
+            # The failures were those of callers with a wrong hash, and this one has the right one.
+            return None
         seconds = previous.retry_in(self._now()) if previous else 0.0
         if previous is None or seconds <= 0:
             return None
@@ -337,7 +354,7 @@ class Downloader:
                 retry_after=0,
                 fault="wrong-hash",
             )
-        self._invalid.pop(_download_id(record), None)
+        self._invalid.pop(_origin_id(record), None)
         if path is not None and path.blake2b == found.blake2b:
             # Rules about a SHA-256 need this before a client gets the last byte.
             await asyncio.wrap_future(self._catalog.set_mark(path.key, sha256))
@@ -380,6 +397,16 @@ class Downloader:
         await asyncio.wrap_future(
             self._catalog.put_archive(stored, record, is_from_url=is_from_url)
         )
+
+
+def _origin_id(record: FileRecord) -> str:
+    """Return what the downloads have in common that ask their origin in turns, and pause together.
+
+    Without a page, the caller chooses the hash. Each made-up one would be another download.
+    """
+    if record.index_url in BY_URL and record.sha256 is not None:
+        return f"{record.index_url} {url_digest(record.url)}"
+    return _download_id(record)
 
 
 def _download_id(record: FileRecord) -> str:
