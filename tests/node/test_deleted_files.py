@@ -13,6 +13,7 @@ import venv
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
@@ -26,6 +27,7 @@ from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
+from dpip.cache.pages.writes import PageWrites
 from dpip.client import control
 from dpip.client.locked_hashes import LockedHashes
 from dpip.features.guard import policy
@@ -166,6 +168,44 @@ def test_a_pylock_file_and_the_pins_of_an_output_file_stay_usable(
         assert WHY_DELETED in said("download", "-r", "pylock.toml")
 
 
+def uv_sync(index: FixtureIndex, folder: Path) -> tuple[str, ...]:
+    """Make a project whose lock file has the URL of GONE; return the command that installs it."""
+    installers.lock("uv", index.url, folder / "made", "demo==2.0")
+    for name in ("pyproject.toml", "uv.lock"):
+        shutil.copy(folder / "made" / name, name)
+    venv.create(".venv", symlinks=os.name != "nt")
+    return "run", "--", str(require("uv")), "sync", "--locked", "--reinstall"
+
+
+@pytest.mark.parametrize("source", ["store", "peer"])
+def test_the_warning_comes_in_the_command_that_gets_a_file_before_its_page(
+    index: FixtureIndex, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    monkeypatch.setenv("DPIP_PUBLIC_HOSTS", index.origin)
+    words = uv_sync(index, tmp_path)
+    with node(tmp_path / "peer") as peer, peer_of(peer, home) as running:
+        download(running if source == "store" else peer)
+        index.projects["demo"].remove(GONE)
+        # The page arrives when uv has long ended.
+        index.switches.delay = 0.5
+        line = said(*words)
+        assert GONE.filename in line
+        assert WHY_DELETED in line
+
+
+def test_a_command_waits_for_no_page_if_its_files_are_known_to_be_there(
+    index: FixtureIndex, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_PUBLIC_HOSTS", index.origin)
+    monkeypatch.delenv("DPIP_PAGE_MAX_AGE")
+    words = uv_sync(index, tmp_path)
+    with node(home) as running, mock.patch.object(PageWrites, "fetch_now") as fetch_now:
+        for _ in ("the host sends the file", "a current page lists it"):
+            assert dpip(*words).returncode == 0
+            until(lambda: running.node.stored.catalog.lists("demo", GONE.sha256))
+        fetch_now.assert_not_called()
+
+
 @pytest.mark.parametrize("tool", ["pip", "uv"])
 def test_a_new_node_gets_a_locked_file_from_a_peer(
     index: FixtureIndex, home: Path, tmp_path: Path, tool: str
@@ -174,11 +214,7 @@ def test_a_new_node_gets_a_locked_file_from_a_peer(
         Path("locked.txt").write_text(HASHED)
         words: tuple[str, ...] = ("download", "-r", "locked.txt")
     else:
-        installers.lock("uv", index.url, tmp_path / "made", "demo==2.0")
-        for name in ("pyproject.toml", "uv.lock"):
-            shutil.copy(tmp_path / "made" / name, name)
-        venv.create(".venv", symlinks=os.name != "nt")
-        words = ("run", "--", str(require("uv")), "sync", "--locked")
+        words = uv_sync(index, tmp_path)
     with node(tmp_path / "peer") as peer, peer_of(peer, home) as running:
         download(peer)
         index.projects["demo"].remove(GONE)

@@ -46,6 +46,9 @@ class Timeouts:
     """For a host to send a page of which a copy is stored. Then the host is probed."""
     last_pages: float = 3.0
     """For the pages of locked files that a node has yet to fetch when it stops."""
+    deletion_check: float = 2.0
+    """For the pages that show whether a finished command has got a deleted file. Then it ends
+    without that warning."""
     lookup_turn: float = 0.5
     """For a turn to request the page of a locked file. Then it is requested out of turn, because
     the host may be slow or far."""

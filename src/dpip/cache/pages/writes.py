@@ -7,6 +7,9 @@ quarantine, and other tools need them offline. That takes longer than the whole 
 until tools pause (`fetch_later`). Some files cannot be found without their page, such as those of
 an upstream that is not in `public_hosts`. Then the page is fetched first, and only its storing is
 postponed (`add`). A kill meanwhile loses only pages that no tool has asked for.
+
+A file that has not come from its host may have been deleted there, which the command has to say. So
+its page is fetched at once, beside the install, and the command's end waits for it (`fetch_now`).
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
@@ -51,6 +55,8 @@ class PageWrites:
         self._is_paused = asyncio.Event()
         self._is_paused.set()
         self._fetches: dict[Hashable, asyncio.Task[None]] = {}
+        self._urgent: dict[asyncio.Task[None], float] = {}
+        """Each task of `fetch_now`, with its start by `time.monotonic`."""
         self._fetching = asyncio.Semaphore(FETCHES_AT_ONCE)
 
     @contextlib.contextmanager
@@ -91,10 +97,27 @@ class PageWrites:
         if key not in self._fetches:
             self._fetches[key] = asyncio.create_task(run())
 
+    def fetch_now(self, fetch: Callable[[], Awaitable[object]]) -> None:
+        """Fetch a page in the background, without waiting for a pause."""
+
+        async def run() -> None:
+            try:
+                await fetch()
+            except DpipError as error:
+                log.debug("cannot fetch a page beside its file: %s", error.message)
+
+        self._urgent[task := asyncio.create_task(run())] = time.monotonic()
+        task.add_done_callback(self._urgent.pop)
+
+    async def wait_for_urgent(self, since: float, seconds: float) -> None:
+        """Wait at most some seconds for what `fetch_now` has begun since a `time.monotonic`."""
+        if tasks := [task for task, began in self._urgent.items() if began >= since]:
+            await asyncio.wait(tasks, timeout=seconds)
+
     async def finish_fetches(self, seconds: float) -> None:
         """Do what `fetch_later` has put off, and cancel what has not ended after some seconds."""
         self._is_paused.set()
-        if tasks := tuple(self._fetches.values()):
+        if tasks := (*self._fetches.values(), *self._urgent):
             await asyncio.wait(tasks, timeout=seconds)
             for task in tasks:
                 task.cancel()

@@ -61,8 +61,7 @@ class GuardOperations:
         `alarms` are about malware that was served earlier. Each is returned to one command only.
         """
         age = time.time() - float(since)
-        began, served = time.monotonic() - age, self._service.guard.warnings
-        found = [notice for at, to, notice in served if at >= began and to == client]
+        found = await self._service.warnings_for(client, time.monotonic() - age)
         alarms: list[Notice] = []
         # A full disk must not keep the warnings from the user.
         with contextlib.suppress(DpipError):

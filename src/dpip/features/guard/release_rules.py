@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from typing import TYPE_CHECKING
 
 from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
@@ -72,6 +73,11 @@ class GuardRules(ReleaseRules):
         notice = self._guards.of(file.index_url).about_file(file.key, file.filename)
         is_blocked = notice is not None and notice.kind is NoticeKind.BLOCKED
         return PackageBlocked(notice.message, hint=notice.hint) if notice and is_blocked else None
+
+    def warn_after_serving(self, file: FileRecord, client: str) -> None:
+        """Have a client told if a file that it has got is deleted or blocked after all."""
+        if notice := self._guards.of(file.index_url).about_file(file.key, file.filename):
+            self._guards.main.warnings.append((time.monotonic(), client, notice))
 
     def guard_files(self, index_url: str, serve: FileHandler) -> FileHandler:
         """Return `serve` without the blocked files."""

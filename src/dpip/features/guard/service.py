@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
     from prometheus_client import Metric
 
+    from dpip.features.guard.rules import Notice
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.node.core import NodeCore
 
@@ -135,6 +136,11 @@ class GuardService(Service, Explainer):
             if activity.requests or activity.downloads or self.watch.is_behind:
                 self.guard.activity = ClientActivity()
                 self._downloaded |= await asyncio.to_thread(self.watch.review, activity)
+
+    async def warnings_for(self, client: str, since: float) -> list[Notice]:
+        """Return the warnings about the files that a client has got since a `time.monotonic`."""
+        await self._pages.writes.wait_for_urgent(since, self._settings.timeouts.deletion_check)
+        return [notice for at, to, notice in self.guard.warnings if at >= since and to == client]
 
     async def holdings(self, subject: Subject) -> list[Holding]:
         """Return the copies that this node knows of."""

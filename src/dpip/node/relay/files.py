@@ -4,7 +4,7 @@ A file is its hash. Once that is known, the file comes from the store; else, if 
 peers or the team's node; else from its host. The hash is known in one of three ways:
 
 - The command gives it, in a lock file or in the fragment of a URL. The file is then found even if
-  its host has deleted it. Its page is fetched afterwards, unless `_needs_page` says otherwise.
+  its host has deleted it. The file does not wait for its page, unless `_needs_page` says so.
 - The URL is on the public index, and so has a digest in it. Here, too, the page can wait.
 - A page lists the file at the requested URL. `file_claims.py` decides whether that counts.
 
@@ -21,13 +21,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from functools import partial
 from posixpath import commonpath
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
 from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import client_address
 from dpip.base.http.urls import location_of, origin
 from dpip.cache.files.hits import counting_hits
+from dpip.cache.files.sources import ORIGIN
 from dpip.ipfs.archive import is_sha256
 from dpip.node.relay.direct_urls import DirectUrls
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages
@@ -127,8 +130,7 @@ class RelayedFiles:
             # The tool gets the true file, and reports the difference as it would without dpip.
             sha256 = ""
         if sha256 and not self._needs_page(request, name, sha256):
-            self._look_up_later(request, name)
-            return await self._serve_by_hash(request, name, sha256)
+            return await self._serve_before_page(request, name, sha256)
         if not sha256 and (key := await self._key_in_url(request, name)):
             self._look_up_later(request, name)
             # Before the file is left to its host, its page must show that its SHA-256 is allowed.
@@ -529,6 +531,37 @@ class RelayedFiles:
             raise (KnownFileFailed(error) if is_final else _HostFailed(error)) from None
 
     # Afterwards: the page of a file that was found without it
+
+    async def _serve_before_page(self, request: ToolRequest, name: str, sha256: str) -> Response:
+        """Return the file with a command's hash, and find out meanwhile whether it is deleted."""
+        self._look_up_later(request, name)
+        was_stored = self._catalog.is_stored(sha256)
+        response = await self._serve_by_hash(request, name, sha256)
+        # Only the host's bytes are passed on while they arrive. Any other file is stored by now.
+        stored = self._catalog.archive(sha256)
+        is_from_elsewhere = was_stored or (stored is not None and stored.origin != ORIGIN)
+        # What the host has just sent would have installed without dpip too, and needs no warning.
+        if is_from_elsewhere and not self._connections.is_down(request):
+            pages = await self._pages_listing(request, name)
+            lists = partial(self._relayed_pages.lists, request, if_current=True)
+            if pages and not any(map(lists, pages)):
+                self._pages.writes.fetch_now(partial(self._warn_if_deleted, request, name, pages))
+        return response
+
+    async def _warn_if_deleted(
+        self, request: ToolRequest, name: str, pages: list[PageAddress]
+    ) -> None:
+        """Fetch the pages of a served file, and have its command told if the file is gone."""
+        for address in pages:
+            with contextlib.suppress(ProjectNotFound):
+                if (await self._relayed_pages.look_up(request, address)).is_stale:
+                    return
+            await self._pages.writes.finish(name)
+            if self._relayed_pages.lists(request, address, if_current=False):
+                return
+        await self._note_unlisted(request, name)
+        file = self._record(request, name, request.context.sha256)
+        self._rules.warn_after_serving(file, client_address(request.http))
 
     def _look_up_later(self, request: ToolRequest, name: str) -> None:
         """Have the page of a file fetched after the install, unless a stored one lists it."""

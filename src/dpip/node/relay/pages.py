@@ -10,6 +10,7 @@ node's own index instead, if the node itself would have made the same request.
 from __future__ import annotations
 
 import asyncio
+import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
@@ -243,6 +244,15 @@ class RelayedPages:
         wanted = PageRequest(address.name, freshness, confirmed_since=request.context.started)
         async with self._connections.turn_for_lookup(request):
             return await self._get(request, address, wanted, client)
+
+    def lists(self, request: ToolRequest, address: PageAddress, *, if_current: bool) -> bool:
+        """Return whether a stored page has the hash that a command gives for a file."""
+        index_url = self._index_url(request.for_page(address.url), address)
+        catalog = self._pages.upstream.catalog.for_index(index_url)
+        age = time.time() - catalog.confirmed_at(address.name)
+        if if_current and age >= self._settings.page_max_age:
+            return False
+        return catalog.lists(address.name, request.context.sha256)
 
     async def note_unlisted(
         self, request: ToolRequest, address: PageAddress, *, may_share: bool

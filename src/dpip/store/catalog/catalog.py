@@ -393,6 +393,10 @@ class Catalog:
         keys = {file.key for file in found}
         return found if listed else found + [row for row in rows if row.key not in keys]
 
+    def lists(self, project: str, key: str) -> bool:
+        """Return whether a project's page lists a file with this key, without decoding the page."""
+        return project in self._listing(key)
+
     def add_rows_for_stored(self, project: str) -> Future[None]:
         """Give rows to the files on a page that were downloaded without it. This may decode it.
 
