@@ -407,6 +407,24 @@ def test_a_project_that_a_second_index_has_deleted(network: Network, home: Path,
             assert not listed(tool)
 
 
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_a_403_is_a_deletion_only_on_a_public_host(
+    network: Network, home: Path, is_listed: bool
+) -> None:
+    """Elsewhere it may be about the network, or about a token in the path."""
+    settings = PUBLIC if is_listed else {"DPIP_INDEX_URL": PUBLIC["DPIP_INDEX_URL"]}
+    with node(home, port=0, **settings) as running, locked(network, running) as tool:
+        assert tool.get(COMPANY, listed(tool)[LAMP.filename]) == (200, LAMP.content)
+        running.wait_until_idle()
+        company(network).wheels.clear()
+        company(network).replaced["lamp"] = Response(403)
+        path = listed(tool).get(LAMP.filename)
+        assert (path is not None) == is_listed
+        assert path is None or tool.get(COMPANY, path) == (200, LAMP.content)
+        tool.proxy.locked = LockedHashes()
+        assert tool.get(COMPANY, PAGE).status == 403
+
+
 @pytest.mark.parametrize("case", ["public", "secret source", "quarantined at the peer"])
 def test_a_peer_names_and_sends_a_file_of_a_public_index(
     network: Network, home: Path, tmp_path: Path, case: str

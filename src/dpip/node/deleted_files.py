@@ -108,7 +108,7 @@ class DeletedFiles:
         """Return the page of a deleted project. Raises `error` if it would have no files."""
         is_stale = False
         if isinstance(error, IndexRefusal):
-            if error.response.status not in _NOT_FOUND:
+            if error.status not in _NOT_FOUND:
                 raise error
             is_stale = error.is_stale
         empty = DecodedPage(Project(request.name), version=0)

@@ -497,15 +497,15 @@ class PageCache:
         cache = self
         if isinstance(error, IndexRefusal):
             response = error.response
-            if not (client.may_store(response) and _replaces(response, lookup.stored)):
+            if not (client.may_store(response) and _replaces(error, lookup.stored)):
                 return
             location = response.headers.get("location", "")
-            absent = replace(absent, http_status=response.status, location=location)
-            if response.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
+            absent = replace(absent, http_status=error.status, location=location)
+            if error.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
                 # Others read the node's own index, and would take this for a deleted project. So
                 # it goes to the first of `others`: upstream's cache for tools with another login.
                 cache = lookup.others[0]
-                if not _replaces(response, cache.last_answer(name, client)):
+                if not _replaces(error, cache.last_answer(name, client)):
                     return
         with _unless_disk_fails(name):
             await asyncio.wrap_future(cache.catalog.put_absence(absent))
@@ -632,13 +632,13 @@ def _has_older_serial(stored: PageRecord, project: Project) -> bool:
     return is_older(stored.serial, project.last_serial, empty=is_empty)
 
 
-def _replaces(refusal: PageResponse, stored: StoredAnswer | None) -> bool:
+def _replaces(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
     """Return whether the refusal of a tool takes the place of what is stored."""
     if refusal.status not in _LASTING_REFUSALS:
         return False
     if stored is None:
         return True
-    if refusal.status == 401 and not refusal.has_login:
+    if refusal.status == 401 and not refusal.response.has_login:
         # Tools try without their login first.
         return False
     if stored.content is None:
@@ -649,7 +649,7 @@ def _replaces(refusal: PageResponse, stored: StoredAnswer | None) -> bool:
         return False
     # Some registries hide a private project behind 404 from those who have not logged in.
     page = stored.content.response
-    lacks_login = page is not None and page.has_login and not refusal.has_login
+    lacks_login = page is not None and page.has_login and not refusal.response.has_login
     return not lacks_login
 
 

@@ -23,12 +23,22 @@ class IndexRefusal(ProjectNotFound):
     """An index has answered a tool with no page: with 404, a redirect, or a demand to log in.
 
     The tool gets that response as it is. `is_stale`: it is the last one from before an outage.
+    `denies_unknown_names`: a 403 of this index says the same as a 404.
     """
 
-    def __init__(self, name: str, response: PageResponse, *, is_stale: bool = False) -> None:
+    def __init__(
+        self,
+        name: str,
+        response: PageResponse,
+        *,
+        is_stale: bool = False,
+        denies_unknown_names: bool = False,
+    ) -> None:
         super().__init__(f"the index has no project {name!r}", project=name)
         self.response = response
         self.is_stale = is_stale
+        self.status = 404 if denies_unknown_names and response.status == 403 else response.status
+        """The status that the node goes by, and stores."""
 
 
 class IndexFailure(UpstreamUnavailable):

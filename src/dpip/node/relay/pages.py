@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, index_root
 from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.node.relay.errors import NotForPackages
@@ -87,12 +87,14 @@ class ToolClient(PageClient):
         *,
         nearest: NearestPages | None,
         is_known_index: bool,
+        denies_unknown_names: bool,
     ) -> None:
         super().__init__(policy, connections.health(request), address.root)
         self._request = request
         self._connections = connections
         self._nearest = nearest
         self._is_known_index = is_known_index
+        self._denies_unknown_names = denies_unknown_names
         self._is_usual_url = request.url == address.url
         self._is_for_links = address.name == LINKS
 
@@ -115,7 +117,7 @@ class ToolClient(PageClient):
     ) -> Fetched:
         response = await self._connections.page(self._request, name, known, peers)
         if response.status != 200 and not (response.status == 304 and known):
-            raise IndexRefusal(name, response)
+            raise IndexRefusal(name, response, denies_unknown_names=self._denies_unknown_names)
         return received(response, known, self.index_url)
 
     def can_use(self, stored: PageContent) -> bool:
@@ -307,6 +309,10 @@ class RelayedPages:
         policy = FreshnessPolicy.for_tool(
             settings.page_max_age, has_login=has_login, offline=settings.offline
         )
+        # A public index has no login that could expire, so its 403 is that of an object store for a
+        # missing page. Upstream's counts only if it is known for that: others read its pages.
+        is_listed = not is_own and self._defaults.public_hosts.lists(address.url)
+        is_public = is_listed or address.url.startswith(DENIES_UNKNOWN_NAMES)
         return ToolClient(
             request,
             address,
@@ -314,6 +320,7 @@ class RelayedPages:
             policy,
             nearest=self._pages.nearest if is_own else None,
             is_known_index=address.root in self._known_indexes(request),
+            denies_unknown_names=is_public and not has_login,
         )
 
     def _index_url(self, request: ToolRequest, address: PageAddress) -> str:

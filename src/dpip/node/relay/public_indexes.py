@@ -156,6 +156,9 @@ class PublicIndexes:
             raise UpstreamUnavailable(f"{address.url} returned {status}") from None
         # Only now, or strangers could use up the limit with paths that they make up.
         self._roots.add(address.root)
+        if page.content.response is None and not page.is_stale:
+            # The project is deleted. Its kept files are not served here, since no page lists them.
+            raise unknown
         if not _is_anonymous(page.content):
             # In an outage, the cache falls back on any stored page.
             raise UpstreamUnavailable(f"{address.url} cannot be fetched")
