@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import hashlib
+import time
 
 import pytest
 from tests.node.nodes import dpip
 from tests.node.test_relay import FILE, FORGED, LAMP, PAGE, Answer, World, world
 from tests.parity.indexes import Index
 from tests.parity.network import COMPANY, STORE, Request, Response
+
+from dpip.base.http.credentials import basic
+from dpip.client.failure import failure_reason
 
 __all__ = ["world"]
 pytestmark = pytest.mark.process
@@ -49,6 +53,29 @@ def test_a_refusal_is_no_outage(world: World, status: int, expected: int) -> Non
     assert get(world, FILE) == (200, LAMP.content)
     world.network.hosts[COMPANY] = lambda _: Response(status)
     assert get(world, FILE).status == expected
+
+
+def test_a_deleted_archive_needs_a_pin_and_the_error_says_so(world: World) -> None:
+    world.network.hosts[COMPANY] = lambda _: Response(200, FORGED.content)
+    assert get(world, TAG).status == 200
+    world.network.hosts[COMPANY] = lambda _: Response(404)
+    began = time.time()
+    assert get(world, TAG).status == 404
+    assert f"`dpip store pin {FORGED_HASH}`" in failure_reason(["pip"], began)
+    assert dpip("store", "pin", FORGED_HASH).returncode == 0
+    assert get(world, TAG) == (200, FORGED.content)
+    assert dpip("block", f"sha256:{FORGED_HASH}", "--why", "steals").returncode == 0
+    assert get(world, TAG).status == 403
+
+
+def test_a_404_before_the_login_is_no_deletion(world: World) -> None:
+    world.network.hosts[COMPANY] = lambda request: (
+        Response(200, FORGED.content) if request.headers["Authorization"] else Response(404)
+    )
+    with world.command(names={f"https://{COMPANY}{TAG}": ""}) as command:
+        assert command.get(COMPANY, TAG, Authorization=basic("me", "secret")).status == 200
+        assert dpip("store", "pin", FORGED_HASH).returncode == 0
+        assert command.get(COMPANY, TAG).status == 404
 
 
 def test_the_query_belongs_to_the_url_and_is_not_stored(world: World) -> None:

@@ -117,6 +117,15 @@ class DeletedFiles:
             raise error
         return page
 
+    def require_kept(self, file: FileRecord) -> None:
+        """Raise FileNotFound unless a deleted archive by URL is pinned or prefetched. Blocks."""
+        if not (self._is_pinned(file) or file.filename in prefetched_names(self._stored.catalog)):
+            # By its hash, because many archives have a name such as v1.0.tar.gz.
+            raise FileNotFound(
+                f"the host has deleted {file.filename}, but the node has a copy",
+                hint=f"{WHY_DELETED}; to allow it, run `dpip store pin {file.key}`",
+            )
+
     def _deleted(self, index_url: str, name: str) -> list[DeletedFile]:
         """Return the deleted files of a project, unless the owner has chosen to lose them."""
         catalog, index = self._stored.catalog.for_index(index_url), self._index
@@ -167,10 +176,9 @@ class DeletedFiles:
         is_believed = file.was_listed or deletions.is_vouched_for(
             self._stored.catalog, file.record.key
         )
-        return is_believed and self.is_pinned(file.record)
+        return is_believed and self._is_pinned(file.record)
 
-    def is_pinned(self, record: FileRecord) -> bool:
-        """Return whether the owner has pinned a file, and it is stored under its name. Blocks."""
+    def _is_pinned(self, record: FileRecord) -> bool:
         with ipfs_errors():
             archive = self._stored.contents.find(record.key)
             if archive is None or archive.filename != record.filename:

@@ -54,8 +54,13 @@ class ReleaseRules:
         """Return the error for a file of any index that must not be sent. Blocks."""
         return None
 
-    def warn_after_serving(self, file: FileRecord, client: str) -> None:
-        """Have a client told if a file that it has got is deleted or blocked after all."""
+    def warn_after_serving(
+        self, file: FileRecord, client: str, *, is_deleted: bool = False
+    ) -> None:
+        """Have a client told if a file that it has got is deleted or blocked after all.
+
+        `is_deleted`: its host has said so, which the catalog does not know.
+        """
 
     def guard_files(self, index_url: str, serve: FileHandler) -> FileHandler:
         """Return `serve` without the withheld files."""

@@ -112,6 +112,20 @@ def test_what_is_prefetched_installs_offline(index: FixtureIndex, tmp_path: Path
         assert b"topsecret" not in path.read_bytes(), path
 
 
+def test_a_prefetched_url_installs_after_its_host_has_deleted_it(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    home = tmp_path / "home"
+    with Forge() as forge, node(home, "--index-url", index.url):
+        project = requirements(tmp_path / "project", f"-i {index.url}\nmodel @ {forge.model}\n")
+        prefetch(home, project)
+        forge.projects["files"].remove(MODEL)
+        for tool in ("pip", "uv"):
+            said = install(tool, home, tmp_path / tool, "-r", str(project / "requirements.txt"))
+            assert f"has deleted or replaced {MODEL.filename}, so a kept copy was served" in said
+            assert "model-1.0" in installed(tmp_path / tool)
+
+
 @pytest.mark.parametrize("tool", installers.LOCKERS)
 def test_the_url_in_a_lock_file_is_prefetched(
     tool: str, index: FixtureIndex, tmp_path: Path

@@ -6,6 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
+from dpip.features.guard.alarms import vanished
 from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
 from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
 from dpip.node.rules import ReleaseRules
@@ -74,9 +75,17 @@ class GuardRules(ReleaseRules):
         is_blocked = notice is not None and notice.kind is NoticeKind.BLOCKED
         return PackageBlocked(notice.message, hint=notice.hint) if notice and is_blocked else None
 
-    def warn_after_serving(self, file: FileRecord, client: str) -> None:
-        """Have a client told if a file that it has got is deleted or blocked after all."""
-        if notice := self._guards.of(file.index_url).about_file(file.key, file.filename):
+    def warn_after_serving(
+        self, file: FileRecord, client: str, *, is_deleted: bool = False
+    ) -> None:
+        """Have a client told if a file that it has got is deleted or blocked after all.
+
+        `is_deleted`: its host has said so, which the catalog does not know.
+        """
+        notice = self._guards.of(file.index_url).about_file(file.key, file.filename)
+        if notice is None and is_deleted:
+            notice = vanished(file.project, file.filename)
+        if notice is not None:
             self._guards.main.warnings.append((time.monotonic(), client, notice))
 
     def guard_files(self, index_url: str, serve: FileHandler) -> FileHandler:

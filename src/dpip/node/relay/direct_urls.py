@@ -3,7 +3,8 @@
 With a hash, such a file is found like any other (`files.py`). Without one, nobody can vouch for it
 but its host: no page, no peer, and no lock file of an earlier command. So it is what that very URL
 has sent last (`store/catalog/url_contents.py`). Each time, the host is asked whether that has
-changed; only if it cannot be asked is the stored copy sent as it is.
+changed; only if it cannot be asked is the stored copy sent as it is. If the host has
+deleted it, the rules of `node/deleted_files.py` apply: it must have been pinned or prefetched.
 
 Tools have caches of their own, by URL. What the node has found by a hash must not stay in there
 unless the URL is known to have it: a lock file with a wrong hash would change later commands.
@@ -16,8 +17,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.node.relay.errors import NotForPackages
-from dpip.simple.repository import NoResponse, UpstreamUnavailable
-from dpip.store.catalog.url_contents import last_content
+from dpip.simple.repository import FileNotFound, NoResponse, UpstreamUnavailable
+from dpip.store.catalog.url_contents import has_had_login, last_content, note_login
 
 if TYPE_CHECKING:
     from starlette.responses import Response
@@ -34,6 +35,7 @@ class UsableCopy(NamedTuple):
 
     sha256: str
     is_stale: bool
+    is_deleted: bool = False
 
 
 class DirectUrls:
@@ -50,6 +52,8 @@ class DirectUrls:
 
         Raises NotForPackages if the host refuses, so that the tool sees how.
         """
+        if has_login := self._connections.is_logged_in(request):
+            note_login(self._catalog, request.url)
         last = last_content(self._catalog, request.url, is_verified=request.is_verified)
         if last is None:
             return None
@@ -62,6 +66,11 @@ class DirectUrls:
             if not asking.done():
                 return stale
             return UsableCopy(last.sha256, is_stale=False) if asking.result() else None
+        except FileNotFound as error:
+            # Some hosts hide a file behind 404, and tools try without their login first.
+            if has_had_login(self._catalog, request.url) and not has_login:
+                raise NotForPackages(error.message) from None
+            return UsableCopy(last.sha256, is_stale=False, is_deleted=True)
         except DpipError as error:
             # A refused login is an UpstreamUnavailable too, but no temporary one.
             is_temporary = isinstance(error, UpstreamUnavailable) and error.retry_after is not None

@@ -164,6 +164,8 @@ class RelayedFiles:
             return await self._serve_by_hash(request, name, sha256)
         if copy := await self.direct_urls.usable_copy(request):
             file = self._record(request, name, copy.sha256)
+            if copy.is_deleted:
+                return await self._serve_deleted(request, file)
             response = await self._serve_file(request, file)
             return naming_outage(response) if copy.is_stale else response
         if request.wants_stored:
@@ -452,6 +454,13 @@ class RelayedFiles:
         except UpstreamInvalid as error:
             # The URL has another file than the command expects. The tool says so best.
             raise NotForPackages(error.message) from None
+
+    async def _serve_deleted(self, request: ToolRequest, file: FileRecord) -> Response:
+        """Return an archive whose URL answers 404. Raises FileNotFound unless it is kept."""
+        await asyncio.to_thread(self._pages.deleted.require_kept, file)
+        response = await self._serve_file(request, file)
+        self._rules.warn_after_serving(file, client_address(request.http), is_deleted=True)
+        return response
 
     async def _serve_listed(
         self, request: ToolRequest, listed: _Listed, *, command_has_hash: bool

@@ -70,6 +70,17 @@ def last_content(catalog: Catalog, url: str, *, is_verified: bool = True) -> Url
     return None
 
 
+def note_login(catalog: Catalog, url: str) -> None:
+    """Note that a URL has been requested with a login."""
+    if not has_had_login(catalog, url):
+        catalog.set_mark(f"login {url_digest(storable_url(url))}", "")
+
+
+def has_had_login(catalog: Catalog, url: str) -> bool:
+    """Return whether `note_login` has noted a URL."""
+    return catalog.get_mark(f"login {url_digest(storable_url(url))}") is not None
+
+
 def _mark(storable: str, *, is_verified: bool) -> str:
     return f"url {url_digest(storable)}{'' if is_verified else UNVERIFIED}"
 
