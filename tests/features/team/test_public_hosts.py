@@ -25,6 +25,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import location_of
 from dpip.cache.files.downloads import MAX_ATTEMPTS
 from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
+from dpip.client.setup import uv_values
 from dpip.features.guard.rules import Action
 from dpip.node.relay import public_indexes
 
@@ -250,3 +251,30 @@ async def test_plain_uv_uses_the_server_and_locks_the_original_urls(office: Offi
     lock.unlink()
     await asyncio.to_thread(uv, settings.parent, "lock")
     assert lock.read_text() == direct
+
+
+@pytest.mark.process
+@in_office()
+async def test_uv_cannot_use_a_node_for_an_index_with_two_hosts_of_files(office: Office) -> None:
+    """That is why the default settings do not name PyTorch's. If this fails, they can."""
+    index, folder = listed_index(office), office.folder
+    (folder / "pyproject.toml").write_text(
+        f'[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
+        f'[[tool.uv.index]]\nname = "second"\nurl = "{index.url}"\n'
+    )
+
+    def uv(*words: str) -> subprocess.CompletedProcess[str]:
+        command = [str(programs.require("uv")), "--no-cache", *words]
+        variables = {"XDG_CONFIG_HOME": str(folder / "config"), "UV_PYTHON": sys.executable}
+        environ = os.environ | variables
+        return subprocess.run(
+            command, cwd=folder, env=environ, capture_output=True, text=True, check=False
+        )
+
+    assert (await asyncio.to_thread(uv, "lock")).returncode == 0
+    values = uv_values(office.url, "node", {index.url: "https://files.example/"})
+    (settings := folder / "config" / "uv").mkdir(parents=True)
+    (settings / "uv.toml").write_text("".join(f"{key} = {text}\n" for key, text in values.items()))
+    # uv asks nobody, so no node could make up for it.
+    done = await asyncio.to_thread(uv, "sync", "--frozen")
+    assert f"`{file_at(index)}` does not match the `artifact-base-url` prefix" in done.stderr
