@@ -6,11 +6,21 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.features.peers.transfer.lab import CLUSTER, Lab, Machine, inside, is_supported
+from tests.features.peers.transfer.lab import (
+    CLUSTER,
+    SWITCH,
+    CountingIndex,
+    Lab,
+    Machine,
+    inside,
+    is_supported,
+)
 from tests.node.nodes import dpip
 from tests.programs import absent
 from tests.simple.fixture_index import wheel
 from tests.waiting import until
+
+from dpip.base.http.urls import location_of
 
 pytestmark = pytest.mark.process
 
@@ -57,6 +67,20 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
     with inside(first.pid):
         dpip("config", "set", "lan", "off", DPIP_HOME=str(first.home))
     until(lambda: not open_ports(first))
+
+
+def test_laptops_share_the_file_of_a_listed_index(lab: Lab) -> None:
+    lab.connect()
+    index = lab.enter_context(CountingIndex(host=SWITCH))
+    index.add("lamp", archive := wheel("lamp", "1.0", size=10**6))
+    laptops = lab.start(2, lan="on", public_hosts=index.origin)
+    lab.wait_for_peers()
+
+    for laptop in laptops:
+        path = f"/upstream/{location_of(index.origin)}/packages/{archive.filename}"
+        assert laptop.get(path) == archive.content
+
+    assert index.downloaders == [laptops[0].address]
 
 
 @pytest.mark.alone
