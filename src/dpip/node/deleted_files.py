@@ -115,7 +115,7 @@ class DeletedFiles:
         page = await self.apply(Page(request.name, empty, index_url, is_stale=is_stale), request)
         if not page.is_filtered:
             raise error
-        return page
+        return replace(page, is_of_deleted_project=True)
 
     def require_kept(self, file: FileRecord) -> None:
         """Raise FileNotFound unless a deleted archive by URL is pinned or prefetched. Blocks."""
@@ -146,6 +146,10 @@ class DeletedFiles:
     ) -> list[File]:
         """Return the entries of the files that come back. Blocks."""
         catalog, locked = self._stored.catalog, request.locked.hashes
+        if request.is_anonymous:
+            # The page that has listed a file may have needed the owner's login.
+            is_private = self._index.private_files.is_private
+            deleted = [each for each in deleted if not is_private(each.record.key)]
         keys = {each.record.key for each in deleted}
         stored = catalog.stored_keys(keys)
         wanted = locked & {*stored, *at_peers}

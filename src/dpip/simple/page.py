@@ -73,6 +73,8 @@ class PageRequest:
 
     `confirmed_since` is when the client's install began, in seconds since the epoch. A page that
     was confirmed after that is current enough, whatever `freshness` says.
+
+    `is_anonymous`: the client may be anybody, and asks for another index than the node's own.
     """
 
     name: str
@@ -80,6 +82,7 @@ class PageRequest:
     purpose: Purpose = Purpose.INSPECT
     confirmed_since: float | None = None
     locked: LockedFiles = LockedFiles()
+    is_anonymous: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,6 +195,8 @@ class Page:
     """The index has sent an older page: one with a lower serial, or without a known yank."""
     is_filtered: bool = False
     """A filter has changed the project, so the index's response no longer stands for it."""
+    is_of_deleted_project: bool = False
+    """The index has no such page. It lists only the files that a filter has put back."""
     withheld: tuple[str, ...] = ()
     """Releases that rules have removed, for the user: "flask 3.1 (cooldown)"."""
     cookies: tuple[str, ...] = ()

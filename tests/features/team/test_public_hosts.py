@@ -27,6 +27,8 @@ from dpip.cache.files.downloads import MAX_ATTEMPTS
 from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.client.setup import uv_values
 from dpip.features.guard.rules import Action
+from dpip.ipfs.disk import Pins
+from dpip.node.deleted_files import YANK_REASON
 from dpip.node.relay import public_indexes
 
 CPU, CUDA = wheel("lamp", "1.0", size=1000), wheel("lamp", "1.0", size=1001)
@@ -58,6 +60,11 @@ async def ask(office: Office, url: str, **headers: str) -> bytes | int:
         async with office.session.get(target, headers=JSON | headers) as response:
             return await response.read() if response.status == 200 else response.status
     return 0
+
+
+def pin(office: Office, archive: Archive) -> None:
+    stored = office.server.stored
+    Pins(stored.blocks).add(stored.contents.add(archive.sha256).root, "mine")
 
 
 async def store_secret(office: Office) -> None:
@@ -182,6 +189,32 @@ async def test_a_file_without_a_hash_comes_from_its_host(office: Office) -> None
     assert await ask(office, file_at(index)) == CPU.content
     index.projects["lamp"] = [CUDA]
     assert await ask(office, file_at(index)) == CUDA.content
+
+
+@in_office()
+async def test_a_pinned_file_of_a_listed_index_outlasts_its_project(office: Office) -> None:
+    index = listed_index(office)
+    assert await ask(office, file_at(index)) == CPU.content
+    index.projects.clear()
+    assert await ask(office, f"{index.url}lamp/") == await ask(office, file_at(index)) == 404
+    pin(office, CPU)
+    page = await ask(office, f"{index.url}lamp/")
+    assert isinstance(page, bytes)
+    assert [file["yanked"] for file in json.loads(page)["files"]] == [YANK_REASON]
+    assert await ask(office, file_at(index)) == CPU.content
+
+
+@in_office()
+async def test_a_pinned_file_that_has_needed_a_login_is_not_listed(office: Office) -> None:
+    index = listed_index(office)
+    for url in (f"{index.url}lamp/", file_at(index)):
+        assert await relay(office.server, office.url, url, index=index.url, login=basic("me", "x"))
+    pin(office, CPU)
+    index.projects["lamp"] = [wheel("lamp", "0.9")]
+    page = await ask(office, f"{index.url}lamp/")
+    assert isinstance(page, bytes)
+    assert CPU.filename.encode() not in page
+    assert await ask(office, file_at(index)) == 404
 
 
 @in_office()

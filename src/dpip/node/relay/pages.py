@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
@@ -226,9 +226,11 @@ class RelayedPages:
         return relayed_page(request, page, response)
 
     async def filtered(self, request: ToolRequest, address: PageAddress) -> Page:
-        """Return a page under the rules. Raises IndexRefusal and the errors of `PageCache`."""
+        """Return a page as anybody may see it. Raises IndexRefusal and as `PageCache` does."""
         await self._rules.wait_until_loaded()
-        return await self._filtered(request, address, self._client(request, address))
+        return await self._filtered(
+            request, address, self._client(request, address), is_anonymous=True
+        )
 
     async def finish(self, name: str) -> None:
         """Wait until the pages of a project that have arrived are stored."""
@@ -281,9 +283,15 @@ class RelayedPages:
         return not self._has_rules(request, address)
 
     async def _filtered(
-        self, request: ToolRequest, address: PageAddress, client: ToolClient
+        self,
+        request: ToolRequest,
+        address: PageAddress,
+        client: ToolClient,
+        *,
+        is_anonymous: bool = False,
     ) -> Page:
         wanted = page_request(request.http, address.name, request.context.started)
+        wanted = replace(wanted, is_anonymous=is_anonymous)
         getting = self._get(request, address, wanted, client)
         if address.name == LINKS:
             return await self.links.apply(await getting, wanted)

@@ -37,6 +37,7 @@ from dpip.node.relay.responses import encoded, relayed, with_notes
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.names import project_from_filename
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamUnavailable
+from dpip.store.catalog.deletions import deleted_files
 from dpip.store.catalog.file_records import PUBLIC_URLS, to_record
 
 if TYPE_CHECKING:
@@ -156,10 +157,7 @@ class PublicIndexes:
             raise UpstreamUnavailable(f"{address.url} returned {status}") from None
         # Only now, or strangers could use up the limit with paths that they make up.
         self._roots.add(address.root)
-        if page.content.response is None and not page.is_stale:
-            # The project is deleted. Its kept files are not served here, since no page lists them.
-            raise unknown
-        if not _is_anonymous(page.content):
+        if not (page.is_of_deleted_project or _is_anonymous(page.content)):
             # In an outage, the cache falls back on any stored page.
             raise UpstreamUnavailable(f"{address.url} cannot be fetched")
         response = await asyncio.to_thread(
@@ -213,7 +211,7 @@ class PublicIndexes:
 
     async def _file(self, request: ToolRequest, name: str) -> Response:
         """Return the file at a URL, by its hash if a page has that."""
-        listed = await self._find(request, name)
+        listed = await self._find(request, name) or await self._find_deleted(request, name)
         if request.filename != request.archive_name:
             # Metadata is kept for each index apart, because any index can claim any hash.
             if listed is None or not listed.sidecar:
@@ -262,6 +260,19 @@ class PublicIndexes:
                 page = await self._pages.look_up(request, PageAddress(root, name))
                 if file := await asyncio.to_thread(_entry, page.content, root, name, request):
                     return file
+        return None
+
+    async def _find_deleted(self, request: ToolRequest, name: str) -> FileRecord | None:
+        """Return a file that its index has deleted, if the node puts it back on the page."""
+        for root in self._catalog.indexes(name):
+            deleted = deleted_files(self._catalog.for_index(root), name)
+            file = next((each.record for each in deleted if _is_at(each.record.url, request)), None)
+            if file is not None and self._defaults.is_public_url(root + name):
+                address = PageAddress(root, name)
+                with contextlib.suppress(DpipError):
+                    page = await self._pages.filtered(request.for_page(address.url), address)
+                    if any(each.sha256 == file.key for each in (await page.decode()).files):
+                        return file._replace(sidecar=False)
         return None
 
 
