@@ -434,12 +434,25 @@ def coerce(name: str, value: Any) -> Any:
         if isinstance(value, str) and not kind.bounds:
             # The parser has checked all there is, and every `dpip run` would wait for msgspec.
             return parsed
+        if (
+            value_type in {bool, int}
+            and type(parsed) is value_type
+            and _is_within(parsed, kind.bounds)
+        ):
+            # The same for a port or a flag, which most homes have in their file.
+            return parsed
         return _validated(parsed, value_type, kind.bounds)
     except UsageError as error:
         raise UsageError(f"setting {name}: {error.message}", hint=error.hint) from None
     except (ValueError, OverflowError):
         shown = "the value" if name in SECRETS else repr(value)
         raise UsageError(f"setting {name}: {shown} is not {kind.description}") from None
+
+
+def _is_within(number: int, bounds: dict[str, Any]) -> bool:
+    """Return whether a number is certainly within some bounds. `_validated` knows more kinds."""
+    is_simple = bounds.keys() <= {"ge", "le"}
+    return is_simple and bool(bounds.get("ge", number) <= number <= bounds.get("le", number))
 
 
 def _validated(value: object, value_type: Any, bounds: dict[str, Any]) -> Any:

@@ -145,6 +145,12 @@ def test_the_command_line_imports_nothing_heavy() -> None:
     assert done.returncode == 0, done.stderr
 
 
+def test_a_port_and_a_flag_are_read_without_msgspec() -> None:
+    load = "s.load({'port': 4747, 'offline': True}, environ={})"
+    code = f"import sys, dpip.settings as s; {load}; sys.exit('msgspec' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
+
+
 def test_a_home_without_settings_is_read_without_msgspec() -> None:
     code = "import sys, dpip.settings as s; s.load(environ={}); sys.exit('msgspec' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

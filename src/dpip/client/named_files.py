@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import os
 import re
+import threading
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -99,6 +100,9 @@ class NamedFiles:
 
     def __init__(self) -> None:
         self._files: dict[tuple[tuple[str, str, int], str], NamedFile] = {}
+        self._locked: list[tuple[str, str]] = []
+        """URLs and hashes from lock files that are not in `_files` yet."""
+        self._reading = threading.Lock()
         self.origins: set[str] = set()
         """Where the files and pages are, such as "https://files.example"."""
         self.link_pages: tuple[str, ...] = ()
@@ -112,6 +116,14 @@ class NamedFiles:
         if (known := self._files.setdefault(key, file)) != file:
             self._files[key] = NamedFile(sha256 if known.sha256 == sha256 else "", is_direct=True)
         self.origins.add(host)
+
+    def add_locked(self, files: list[tuple[str, str]]) -> None:
+        """Add URLs with their hashes. They may be thousands, and are read at the first `get`."""
+        self._locked += files
+        # A tool with nothing to do makes no request, but the proxy has to know the hosts.
+        for start in {url[: url.find("/", len("https://")) + 1] or url for url, _ in files}:
+            if _origin(host := _split(start)[0]) is not None:
+                self.origins.add(host)
 
     def add_direct(self, url: str, sha256: str = "") -> None:
         """Add the URL of a requirement. The hash in its fragment comes before `sha256`."""
@@ -130,6 +142,9 @@ class NamedFiles:
 
     def get(self, url: str) -> NamedFile | None:
         """Return what the command says about a valid URL; None if it does not name it."""
+        with self._reading:
+            while self._locked:
+                self.add(*self._locked.pop())
         host, path = _split(url)
         return self._files.get((place, path)) if (place := _origin(host)) else None
 
@@ -200,9 +215,8 @@ def _texts(paths: Iterable[Path]) -> Iterator[str]:
 
 
 def _add_lock(found: NamedFiles, text: str) -> None:
-    for url, sha256 in (_IN_PYLOCK if "[[packages]]" in text else _IN_LOCK).findall(text):
-        if sha256:
-            found.add(url, sha256)
+    entries = (_IN_PYLOCK if "[[packages]]" in text else _IN_LOCK).findall(text)
+    found.add_locked([(url, sha256) for url, sha256 in entries if sha256])
     is_of_pdm = "\ncontent_hash = " in text
     for pattern in (_DIRECT_IN_PDM_LOCK,) if is_of_pdm else _DIRECT_IN_LOCK:
         for package in text.split("[[package") if pattern.search(text) else ():
