@@ -187,23 +187,17 @@ def test_a_403_means_not_found_only_on_indexes_known_for_it(
         asyncio.run(fetch())
 
 
-def test_the_resolver_goes_on_after_a_403_unless_a_login_was_refused(
+def test_the_resolver_goes_on_after_a_403_only_of_indexes_known_for_it(
     extra: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     extra.switches.status = 403
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"))
-        words = ("resolve", "--no-cache", "demo", "-i", index.url, "--extra-index-url")
-        refused = dpip(*words, extra.url.replace("//", "//me:expired@"))
-        assert (refused.returncode, "status 403" in refused.stderr) == (1, True)
-        done = dpip(*words, extra.url)
-        assert done.stdout.startswith("demo==1.0")
-        assert f"warning: {extra.url} responded with status 403" in done.stderr
+        words = ("resolve", "--no-cache", "demo", "-i", index.url, "--extra-index-url", extra.url)
+        assert "status 403" in dpip(*words).stderr
         known = "dpip.resolver.fetch.project_pages.DENIES_UNKNOWN_NAMES"
         monkeypatch.setattr(known, (extra.url,))
-        done = dpip(*words, extra.url)
-        assert done.stdout.startswith("demo==1.0")
-        assert "403" not in done.stderr
+        assert dpip(*words).stdout.startswith("demo==1.0")
 
 
 def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> None:

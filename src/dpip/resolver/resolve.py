@@ -21,7 +21,6 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Transport
@@ -135,8 +134,6 @@ class Resolver:
             )
         except DpipError as error:
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
-        if isinstance(outcome, Solution) and (warnings := self.indexes.warnings()):
-            outcome = replace(outcome, warnings=(*outcome.warnings, *warnings))
         if self.config.find_links and isinstance(outcome, Solution):
             # A folder lists no hashes, but its files are cheap to hash. Other files without one
             # take a download, which is left to callers that need it.

@@ -117,10 +117,6 @@ class Transport:
             request = replace(request, url=redirected(response.url, target))
         raise BadAnswer(f"{without_credentials(request.url)}: more than {MAX_REDIRECTS} redirects")
 
-    def has_login(self, url: str) -> bool:
-        """Return whether a request for a URL has credentials or a client certificate."""
-        return bool(self._credentials.find(url) or self._settings.client_certificate)
-
     def close(self) -> None:
         """Close all idle connections, and those in use when their answer is read."""
         with self._lock:

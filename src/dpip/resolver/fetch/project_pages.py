@@ -89,17 +89,6 @@ class ProjectPages:
         self._lock = threading.Lock()
         self.fresh_until = inf
         """When the first of the pages that were read expires, in seconds since the epoch."""
-        self._passed_over: set[str] = set()
-        """The indexes whose 403 was taken for "not found" without being known to mean that."""
-
-    def warnings(self) -> list[str]:
-        """Return a line for each index that was passed over, and may have wanted a login."""
-        with self._lock:
-            return [
-                f"{index} responded with status 403 for some projects, so they were taken from the"
-                " next index; if it needs a login, add one"
-                for index in sorted(self._passed_over)
-            ]
 
     def cached(self, key: str) -> ProjectPage | UnavailableFact | None:
         """Return a project if all pages that it depends on are fresh in the cache, else None."""
@@ -122,25 +111,13 @@ class ProjectPages:
         the next index then, because an outage must not change the result.
         """
         name, source = split_page_key(key)
-        for index in (indexes := self._indexes_for(name, source)):
+        for index in self._indexes_for(name, source):
             cached = self._current(index, name)
-            # Indexes on object stores answer 403 for the names that they lack, and pip goes on. But
-            # if a login is refused, a stranger's project must not take the place of a private one.
-            is_denied = isinstance(cached, UnavailableFact) and cached == _refusal(index, name, 403)
-            if is_denied and index != indexes[-1] and not self._transport.has_login(index):
-                self._pass_over(index)
-                continue
             if isinstance(cached, UnavailableFact):
                 return cached
             if cached.record != NOT_FOUND:
                 return self._fact(name, source, cached.record)
         return self._fact(name, source, NOT_FOUND)
-
-    def _pass_over(self, index: str) -> None:
-        with self._lock:
-            self._passed_over.add(without_credentials(index))
-            # The next run may have a login, so it must ask again.
-            self.fresh_until = 0.0
 
     def _indexes_for(self, name: str, source: str) -> tuple[str, ...]:
         if self._is_routed_elsewhere(name):
@@ -215,7 +192,7 @@ class ProjectPages:
             if response.status in {404, 410} or is_denied:
                 fresh = CachedPage(None, None, until, NOT_FOUND, NOT_FOUND)
             elif response.status in {401, 403}:
-                return _refusal(index, name, response.status)
+                return UnavailableFact("refused", f"{bare} responded with status {response.status}")
             elif response.status != 200:
                 raise HttpFailure(bare, response.status)
             else:
@@ -226,11 +203,6 @@ class ProjectPages:
     def _note_expiry(self, cached: CachedPage) -> None:
         with self._lock:
             self.fresh_until = min(self.fresh_until, cached.fresh_until)
-
-
-def _refusal(index: str, name: str, status: int) -> UnavailableFact:
-    url = without_credentials(page_url(index, name))
-    return UnavailableFact("refused", f"{url} responded with status {status}")
 
 
 def _without_local(page: page_parser.ParsedPage) -> page_parser.ParsedPage:
