@@ -98,10 +98,8 @@ def test_a_lock_through_the_proxy_and_a_packed_application(home: Path) -> None:
     assert "installed in" in said(*sync[:-1], fails=False)
     shutil.rmtree(".venv")
     assert "steals tokens" in said(*sync, fails=True)
-    environ = os.environ | {"DPIP_NODE": control.running(home).url}
-    done = subprocess.run(
-        [sys.executable, "app.pyz"], env=environ, capture_output=True, check=False
-    )
+    # The node has a free port, which the application finds in the home.
+    done = subprocess.run([sys.executable, "app.pyz"], capture_output=True, check=False)
     assert (done.returncode, b"steals tokens" in done.stderr) == (1, True)
 
 

@@ -25,7 +25,9 @@ from tests.waiting import until
 
 from dpip.cli import main
 from dpip.features.guard.environments import installed
+from dpip.resolver.bootstrap import places
 from dpip.resolver.markers.environment import current_target
+from dpip.settings import find_home
 
 pytestmark = pytest.mark.process
 
@@ -365,3 +367,14 @@ def test_wheel_swapped_after_packing_cannot_write_outside(
     code, _, err = start(changed)
     assert (code, "points outside the environment" in err) == (1, True)
     assert not list(tmp_path.rglob("outside"))
+
+
+@pytest.mark.parametrize("variables", [{}, {"XDG_DATA_HOME": "/data"}, {"DPIP_HOME": "~/other"}])
+def test_the_launcher_finds_the_home_that_dpip_finds(
+    monkeypatch: pytest.MonkeyPatch, variables: dict[str, str]
+) -> None:
+    for name in ("DPIP_HOME", "XDG_DATA_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    assert Path(places.home()) == find_home()

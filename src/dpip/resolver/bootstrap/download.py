@@ -21,11 +21,16 @@ import zipfile
 from pathlib import Path
 from typing import IO, Any
 
+from . import places
+
 MAX_TRANSFERS = 8
 ATTEMPTS = 3
 TIMEOUT = 60
 NODE_TIMEOUT = 20
 NODE = "http://127.0.0.1:4747"
+"""Where a node is asked if this user's home has none: that of the machine, or of another user."""
+_REFUSALS = ("blocked", "team-error", "invitation-refused")
+"""Errors of a node that stop a start: a block, or a member that lacks the rules of its team."""
 WHEELS = "wheels/"
 """Directory of the included wheels in the archive."""
 _MACOS_CERTIFICATES = "/etc/ssl/cert.pem"
@@ -90,7 +95,7 @@ class WheelSources:
         self._archive = archive
         self._cache = cache
         self._client = AnonymousClient()
-        self._node = (os.environ.get("DPIP_NODE") or NODE).rstrip("/")
+        self._node = (os.environ.get("DPIP_NODE") or _node_of_home() or NODE).rstrip("/")
         self._direct = urllib.request.build_opener(
             urllib.request.ProxyHandler({}), _TlsHandler(None)
         )
@@ -189,12 +194,22 @@ class WheelSources:
             # Another program may have the node's port.
             with error, contextlib.suppress(LookupError, TypeError, *NETWORK_ERRORS):
                 answer = json.loads(error.read(2**16))
-                if answer["error"] == "blocked":
+                if answer["error"] in _REFUSALS:
                     raise CannotStart(answer["message"]) from None
         except NETWORK_ERRORS as error:
             # Windows takes seconds to refuse a connection, so it is not tried for each wheel.
             if isinstance(getattr(error, "reason", None), ConnectionRefusedError):
                 self._has_node = False
+
+
+def _node_of_home() -> str | None:
+    """Return the address of the node that runs on this user's home; it may have any port."""
+    try:
+        url: str = json.loads(Path(places.home(), "node.json").read_bytes())["url"]
+    except (OSError, LookupError, TypeError, ValueError):
+        return None
+    # A server listens on all addresses, to which Windows cannot connect.
+    return url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 
 
 class _Copy:

@@ -23,6 +23,20 @@ def cache() -> str:
     return os.path.join(base if os.path.isabs(base) else os.path.expanduser("~/.cache"), "dpip")
 
 
+def home() -> str:
+    """Return dpip's home, as `find_home` in dpip's settings does."""
+    named = os.environ.get("DPIP_HOME")
+    if named:
+        return os.path.expanduser(named)
+    system = sys.platform
+    if system == "win32":
+        local = os.environ.get("LOCALAPPDATA") or os.path.expanduser("~")
+        return os.path.join(local, "dpip", "Home")
+    default = "~/Library/Application Support" if system == "darwin" else "~/.local/share"
+    base = os.environ.get("XDG_DATA_HOME", "").strip() or os.path.expanduser(default)
+    return os.path.join(base, "dpip")
+
+
 def base_python() -> str:
     """Return the path of this interpreter, outside of any virtual environment."""
     path: str = getattr(sys, "_base_executable", sys.executable)
