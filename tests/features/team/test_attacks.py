@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import aclosing
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.features.team.office import BAD, GOOD, Member, Office, dpip, in_office
+from tests.timeouts import patient
 
 from dpip.base.handlers.requests import read_body
 from dpip.features.guard.rules import Action
 from dpip.features.guard.team_rules import TeamRules, encode_rules
 from dpip.features.team import protocol
+from dpip.features.team.client import TeamClient
+from dpip.features.team.protocol import AskRules, RulesAnswer
 from dpip.node.http.asgi_adapter import application_of
+from dpip.settings import Settings
 from koinode.signing import PrivateKey
 
 NO_RULES = protocol.RulesAnswer(2**62, encode_rules(TeamRules()), "")
@@ -216,3 +222,22 @@ async def test_a_home_has_one_team_and_leave_ends_its_rules(office: Office) -> N
     assert (await dpip(office, "laptop", "leave"))[0] == 0
     assert "No blocks" in (await dpip(office, "laptop", "rules"))[1]
     assert "not a member" in (await dpip(office, "laptop", "leave"))[1]
+
+
+@in_office()
+async def test_made_up_machines_do_not_crowd_out_members(office: Office) -> None:
+    alice, members = await office.member(), office.server.features.team.members
+    assert await alice.problem() is None
+    [real] = members._seen
+    settings = Settings(home=office.folder, timeouts=patient())
+    with patch("dpip.features.team.members.MAX_MACHINES", 3):
+        async with aclosing(TeamClient(await office.invite(), settings)) as client:
+            for number in range(20):
+                assert isinstance(await client.ask(AskRules(None, f"fake{number}")), RulesAnswer)
+        assert members.admit("bob", "bob, laptop"), "another invitation has its own room"
+    assert list(members._seen) == [
+        real,
+        "alice, fake0",
+        "alice, fake1",
+        "alice: more than 3 machines",
+    ]

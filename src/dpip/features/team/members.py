@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import msgspec
-from cachetools import LRUCache
 
 from dpip.base.errors import DpipError
 from dpip.features.guard.rules import DAY, moment
@@ -26,9 +25,10 @@ if TYPE_CHECKING:
     from dpip.features.guard.watch import Holding
     from dpip.store.catalog.catalog import Catalog
 
-MAX_MEMBERS = 10_000
+MAX_MACHINES = 500
+"""Machines that are listed for one invitation. Whoever has it can make up any number of names."""
 MAX_AGE = 30 * DAY
-"""Seconds after which a silent member is forgotten at the next start."""
+"""Seconds after which a silent member is forgotten: at the next start, or to make room."""
 SAVE_INTERVAL = 60.0
 _MARK = "members"
 PATIENCE = INTERVAL + 10
@@ -55,7 +55,7 @@ class Members:
     def __init__(self, catalog: Catalog, stop: asyncio.Event) -> None:
         self._stop = stop
         self._catalog = catalog
-        self._seen: LRUCache[str, float] = LRUCache(MAX_MEMBERS)
+        self._seen: dict[str, float] = {}
         self._questions: list[_Question] = []
         self._watching: asyncio.Task[None] | None = None
         self.waiting = 0
@@ -94,15 +94,31 @@ class Members:
     def _state(self, version: Callable[[], object]) -> object:
         return version(), *self._questions
 
+    def admit(self, invitation: str, member: str) -> bool:
+        """Return whether a member is listed, or its invitation has room for one more.
+
+        Newcomers never displace others, or made-up names could hide real machines from `who_has`.
+        """
+        if member in self._seen:
+            return True
+        now, prefix = time.time(), f"{invitation}, "
+        self._seen = {name: at for name, at in self._seen.items() if at > now - MAX_AGE}
+        if sum(name.startswith(prefix) for name in self._seen) < MAX_MACHINES:
+            return True
+        # One line says that the list is incomplete. It is too old to be waited for.
+        self._seen[f"{invitation}: more than {MAX_MACHINES} machines"] = now - PATIENCE
+        self._is_saved = False
+        return False
+
     def wanted_from(self, member: str) -> list[str]:
         """Note that a member is connected; return the subjects that it has to report on."""
         self._seen[member], self._is_saved = time.time(), False
         return [each.subject for each in self._questions if member not in each.answers]
 
     def report(self, member: str, subject: str, copies: list[Holding]) -> None:
-        """Take a member's answer."""
+        """Take the answer of a member that is listed."""
         for question in self._questions:
-            if question.subject == subject:
+            if question.subject == subject and member in self._seen:
                 question.answers[member] = copies
                 question.waiting.discard(member)
                 if not question.waiting:

@@ -103,11 +103,14 @@ class TeamServer:
         if isinstance(question, AskPage):
             return await self._page(question)
         members, member = self._members, f"{grant.owner}, {short_line(question.machine)}"
+        # A machine that is not listed gets the rules all the same.
+        is_listed = bool(question.machine) and members.admit(grant.owner, member)
         if isinstance(question, protocol.CopiesReport):
             members.report(member, question.subject, question.copies)
             return Nothing()
         version = self._version()
-        rules, wanted = await self._rules(), members.wanted_from(member) if question.machine else []
+        wanted = members.wanted_from(member) if is_listed else []
+        rules = await self._rules()
         if isinstance(question, protocol.AwaitNews):
             if members.waiting >= self._max_waiting:
                 return CannotAnswer("too many members are waiting")
