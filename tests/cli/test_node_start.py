@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -144,3 +145,20 @@ def test_invalid_settings_do_not_keep_a_node_from_being_stopped(
     stopped = dpip("node", "stop")
     config.unlink()
     assert stopped.stdout.startswith("Stopped "), stopped.stderr
+
+
+def test_one_command_changes_nothing_for_the_members_of_a_team(
+    public: PublicIndex, tmp_path: Path
+) -> None:
+    def cooldown() -> float:
+        return float(json.loads(dpip("status", "--json").stdout)["cooldown"])
+
+    assert dpip("config", "set", "cooldown", "1 day").returncode == 0
+    assert download(tmp_path / "first", DPIP_COOLDOWN="0") == ["1.0"]
+    assert dpip("invite", "alice").returncode == 0
+    assert cooldown() == 86400
+    for _ in ("while the node runs", "and when the command would start it"):
+        refused = dpip("download", "lamp", DPIP_COOLDOWN="0")
+        assert refused.returncode == 5
+        assert "DPIP_COOLDOWN would change it for everybody" in refused.stderr
+        dpip("node", "stop")

@@ -6,8 +6,8 @@ the user's own files. It does inherit `DPIP_*` settings, proxies, certificates a
 those files, and remembers their digests. A command that has others restarts the node, unless
 another command is using it.
 
-A node that the user has started, or that plain pip and uv use after `dpip setup`, is shared and
-keeps its settings. A command whose `DPIP_*` variables differ from them is refused.
+A node that the user has started, that plain pip and uv use after `dpip setup`, or that serves other
+machines, is shared and keeps its settings. A command whose `DPIP_*` variables differ is refused.
 
 A node with other code is restarted too, unless it is in use. A shared one only if it runs in the
 background, and is not of a later version.
@@ -163,9 +163,12 @@ def ensure_running(settings: Settings) -> RunningNode:
         # After an upgrade of dpip, the old node will do while another install depends on it.
         if found and has_our_variables and (has_other_users or found.has_our_code()):
             return found
-        if needs_port(home):
-            # Plain pip and uv will use the node that is started here. So `DPIP_OFFLINE=1 dpip
-            # install` must not leave them a node that differs from the settings in the file.
+        is_server = serves_others(home)
+        if found and is_server:
+            return _shared(settings, found, may_restart=not has_other_users)
+        if is_server or needs_port(home):
+            # Others will use the node that is started here. So `DPIP_OFFLINE=1 dpip install` must
+            # not leave them a node that differs from the settings in the file.
             _require_same(settings, lambda: comparable(saved(home)))
         if found and has_other_users:
             raise _in_use(found, variables)
@@ -347,8 +350,11 @@ def _end_use(home: Path) -> None:
 def restart_with_pips_index(settings: Settings) -> RunningNode:
     """Replace a node that has started by itself by one with all variables of this process.
 
-    It is stopped at the end of the `using` block around this call. Raises NodeInUse.
+    It is stopped at the end of the `using` block around this call. Raises NodeInUse and
+    SettingsDiffer.
     """
+    if serves_others(settings.home):
+        raise SettingsDiffer("the node is shared, and pip's index would change it for everybody")
     with using(settings.home, stop_node=True), _as_user(settings.home) as has_other_users:
         if has_other_users:
             raise NodeInUse("another command is using the node with another index than pip's")
@@ -381,6 +387,23 @@ def needs_port(home: Path) -> bool:
         return bool(json.loads(Home(home).setup_record.read_text("utf-8"))["port"])
     except (OSError, LookupError, TypeError, ValueError):
         return False
+
+
+def serves_others(home: Path) -> bool:
+    """Return whether a home is set up for other machines: by its address, or by an invitation."""
+    from dpip.base.http.addresses import is_loopback
+
+    if not is_loopback(saved(home).host):
+        return True
+    # Behind a reverse proxy, a team's node listens on loopback too.
+    if not Home(home).has_state():
+        return False
+    from dpip.store.state import State
+
+    # If the state cannot be read, the node that is about to start says why.
+    with contextlib.suppress(DpipError), contextlib.closing(State(home)) as state:
+        return state.has_invitations()
+    return False
 
 
 def wait_for(home: Path) -> RunningNode | None:

@@ -181,6 +181,10 @@ class State:
         """Return the SHA-256 of all private files that are not deleted."""
         return {sha256 for (sha256,) in self.read("SELECT sha256 FROM uploads WHERE NOT deleted")}
 
+    def has_invitations(self) -> bool:
+        """Return whether there is a token that can only read, as that of an invitation."""
+        return bool(self.read("SELECT 1 FROM tokens WHERE projects='[]' LIMIT 1"))
+
     def has_rulings(self) -> bool:
         """Return whether anything was ever blocked or allowed."""
         return bool(self.read("SELECT 1 FROM rulings LIMIT 1"))

@@ -34,6 +34,11 @@ def is_inside(
     return parsed is not None and any(parsed in network for network in networks)
 
 
+def is_loopback(host: str) -> bool:
+    """Return whether a host name or an address can only mean this machine."""
+    return host == "localhost" or bool((found := parse_address(host)) and found.is_loopback)
+
+
 def parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     """Return the address in a text, as IPv4 if it is a mapped one; None if there is none."""
     try:

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.addresses import parse_address
+from dpip.base.http.addresses import is_loopback
 from dpip.base.http.urls import index_root
 from dpip.base.invitation import Invitation
 from dpip.base.units import format_days
@@ -75,6 +75,10 @@ def run(args: argparse.Namespace) -> int:
 
 def _invite(args: argparse.Namespace) -> Result:
     loaded = settings.load()
+    if control.running(loaded.home).variables is not None:
+        # An install has started the node. Its variables must not become the team's settings, and
+        # with an invitation the node is no longer restarted for other ones.
+        control.ensure_running(loaded)
     admin = control.admin(loaded.home)
     url, key = (args.url or _own_url(loaded, admin.node.url)).rstrip("/"), admin.get("key")
     try:
@@ -87,7 +91,7 @@ def _invite(args: argparse.Namespace) -> Result:
         f"Run `dpip join` with this secret line on each machine, or set {VARIABLE} to it.",
         f"To revoke it: dpip private token remove {token['id']}",
     ]
-    if _is_local(url):
+    if is_loopback(urlsplit(url).hostname or ""):
         notes.append("warning: only this machine reaches the node: see the setting host, or --url")
     elif url.startswith("http:"):
         notes.append("warning: without HTTPS, the network can read the token and private packages")
@@ -106,11 +110,6 @@ def _own_url(loaded: Settings, listening: str) -> str:
     if loaded.tls_files:
         return replace(named, port=loaded.tls_port).url.replace("http", "https", 1)
     return replace(named, port=urlsplit(listening).port or 80).url
-
-
-def _is_local(url: str) -> bool:
-    host = urlsplit(url).hostname or ""
-    return host == "localhost" or bool((found := parse_address(host)) and found.is_loopback)
 
 
 def _join(args: argparse.Namespace) -> Result:
