@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from tests.contract.make_home import fetch
 from tests.faults.disks import in_own_mounts, small_disk
+from tests.features.guard.records import ask, command, path_of
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
@@ -89,3 +90,40 @@ def test_reserve_does_not_fill_a_small_disk(request: pytest.FixtureRequest, tmp_
     fill(disk)
     with pytest.raises(DiskFull):
         Catalog(disk / "cache.db")
+
+
+def test_on_full_disks_a_server_blocks_and_its_member_obeys(
+    request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    if not in_own_mounts(request):
+        return
+    disks = [small_disk(tmp_path / name, 64 * MEGABYTE) for name in ("server", "laptop")]
+    server, laptop = (disk / "home" for disk in disks)
+    releases = [wheel("lamp", f"{number}.0") for number in range(1, 6)]
+    with FixtureIndex() as index, node(server, "--index-url", index.url):
+        index.add("lamp", *releases)
+        invitation = command(server, "invite", "--json")["invitation"]
+        with node(laptop, "--index-url", index.url, DPIP_TEAM=invitation) as member:
+
+            def block(release: Archive) -> tuple[int, bytes]:
+                # Whatever an earlier change has left free is taken again.
+                for disk in disks:
+                    fill(disk)
+                command(server, "block", f"lamp=={release.version}", "--why", "steals tokens")
+                command(laptop, "status")
+                return ask(member.url + path_of(release))
+
+            for release in releases:
+                assert ask(member.url + path_of(release))[0] == 200
+            for release in releases[2:]:
+                status, body = block(release)
+                assert (status, b"steals tokens" in body) == (403, True), body
+            assert ask(member.url + path_of(releases[0]))[0] == 200
+
+            # Without any room for the new rules, the member serves nothing, until there is some.
+            (laptop / "reserve").unlink()
+            status, body = block(releases[1])
+            assert (status, b"new rules cannot be stored" in body) == (504, True), body
+            (disks[1] / "filler").unlink()
+            command(laptop, "status")
+            assert [ask(member.url + path_of(each))[0] for each in releases[:2]] == [200, 403]

@@ -29,7 +29,7 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
     if (admin := Admin.find(home)) is not None:
         return admin.post(function.__name__, **arguments)
     with Databases(home) as databases:
-        result = function(databases, **arguments)
+        result = databases.state.even_if_full(lambda: function(databases, **arguments))
     if (admin := Admin.find(home)) is not None:
         admin.post("reload")  # it has started meanwhile
     return result

@@ -19,18 +19,20 @@ import contextlib
 import json
 import sqlite3
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import DpipError
 from dpip.base.system.databases import DatabaseFormat
 from dpip.home import STATE_FORMAT, Home, protect
 from dpip.simple.routing import PRIVATE, add_team_routes
+from dpip.store import disk_reserve
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
+T = TypeVar("T")
 _DDL = """
 CREATE TABLE tokens (
   id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
@@ -136,6 +138,10 @@ class State:
         """Execute a statement durably; return the number of changed rows."""
         with self.connection() as connection:
             return connection.execute(statement, values).rowcount
+
+    def even_if_full(self, change: Callable[[], T]) -> T:
+        """Make a change that must not wait for free space. See `disk_reserve.with_room`."""
+        return disk_reserve.with_room(self._path.parent, change)
 
     def routes(self) -> dict[str, str]:
         """Return the routes that the owner has set: project name or `prefix*` to source."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import time
 from pathlib import Path
 
 import pytest
@@ -9,6 +11,10 @@ from tests.features.guard.records import command
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.features.team.stored_rules import Teams
+from dpip.settings import find_home
+from dpip.store.databases import Databases
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 
@@ -34,3 +40,54 @@ def test_one_variable_gives_a_runner_the_packages_and_rules_of_its_team(tmp_path
         "acme_tool-1.0",
         "demo-1.0",
     ]
+
+
+def test_with_its_cache_a_runner_installs_while_the_team_is_down(tmp_path: Path) -> None:
+    home, cache = tmp_path / "server", str(tmp_path / "dpip-cache.tar")
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1"))
+        index.add("acme-tool", wheel("acme-tool", "99.0"))
+        with node(home, "--index-url", index.url) as server:
+            tool = wheel("acme-tool", "1.0", requires=["demo"])
+            assert upload(server, token(server), tool)[0] == 200
+            command(home, "block", "demo==1.1", "--why", "steals tokens")
+            invitation = command(home, "invite", "ci", "--json")["invitation"]
+            job = {"DPIP_TEAM": invitation, "DPIP_INDEX_URL": index.url, "DPIP_PORT": "0"}
+            first = dpip("download", "acme-tool", "--dest", str(tmp_path / "first"), **job)
+            assert first.returncode == 0, first.stderr
+            assert dpip("node", "backup", "--packages-only", cache, **job).returncode == 0
+            dpip("node", "stop")
+
+        job["DPIP_HOME"] = str(tmp_path / "next")
+        assert dpip("node", "restore", cache, **job).returncode == 0
+        try:
+            done = dpip("download", "acme-tool", "--dest", str(tmp_path / "wheels"), **job)
+            # For plain pip and uv.
+            joined = dpip("join", "--no-setup", **job)
+        finally:
+            dpip("node", "stop", **job)
+        assert index.count("/simple/acme") == 0
+    for step in (done, joined):
+        assert step.returncode == 0, step.stderr
+        assert re.search(r"cannot be reached.*its rules of \d+ \w+ ago still hold", step.stderr)
+    assert "blocks: 1" in joined.stdout
+    wheels = sorted(path.name.split("-py3")[0] for path in (tmp_path / "wheels").iterdir())
+    assert wheels == ["acme_tool-1.0", "demo-1.0"]
+
+
+@pytest.mark.parametrize(("minutes", "is_said"), [(5, False), (45, True)])
+def test_a_laptop_that_is_cut_off_says_so_within_the_hour(
+    tmp_path: Path, minutes: int, is_said: bool
+) -> None:
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"))
+        laptop = {"DPIP_INDEX_URL": index.url, "DPIP_PORT": "0"}
+        with node(tmp_path / "server", "--index-url", index.url):
+            invitation = command(tmp_path / "server", "invite", "--json")["invitation"]
+            assert dpip("join", "--no-setup", invitation, **laptop).returncode == 0
+        with Databases(find_home()) as databases:
+            Teams(databases.state).confirm(time.time() - 60 * minutes)
+        with node(find_home(), "--index-url", index.url):
+            done = dpip("download", "demo", "--dest", str(tmp_path / "wheels"), **laptop)
+    assert done.returncode == 0, done.stderr
+    assert (f"its rules of {minutes} minutes ago still hold" in done.stderr) == is_said

@@ -107,8 +107,7 @@ class VerdictNews:
         is_own = key_hash(ruling.issuer) == processor.identity.rid.id
         if is_own or not _is_news(ruling, processor.cache):
             return STOP_CHAIN
-        self._policy.log.add(ruling)
-        self._policy.reload()
+        self._policy.add(ruling)
         return None
 
     def publish(self, node: NodeInterface) -> None:

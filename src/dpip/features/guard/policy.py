@@ -111,6 +111,11 @@ class GuardPolicy:
         own = self.advisories.about(name, malicious=True)
         return [*own, *self.team.malicious.get(name, ())]
 
+    def add(self, ruling: Ruling) -> None:
+        """Store a ruling of another node, and apply it."""
+        self._stored.even_if_full(lambda: self.log.add(ruling))
+        self.reload()
+
     def reload(self) -> None:
         """Apply new rulings, feeds and `locked` hashes. Thread-safe."""
         with self._reloading:

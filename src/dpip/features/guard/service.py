@@ -29,6 +29,7 @@ from dpip.features.guard.watch import Holding, Watch
 from dpip.node.monitoring.refusals import Explainer, Refusal
 from dpip.node.service import Service
 from dpip.simple.page import Freshness, PageRequest
+from koinode.errors import UnreadableState
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -73,7 +74,7 @@ class GuardService(Service, Explainer):
         self.watch = Watch(self.guards, settings)
         self.page_filter = WithheldFiles(self.guards)
         content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
-        self.rules = GuardRules(self.guards, content, on_reload=self._publish)
+        self.rules = GuardRules(self.guards, content, on_reload=self._try_to_publish)
 
     def is_private(self, subject: Subject) -> bool:
         """Return whether a subject is a private project or file. Blocks."""
@@ -121,6 +122,11 @@ class GuardService(Service, Explainer):
         self.policy.locked = frozenset().union(*(each for _, each in self._locked.values()))
         if before or self.policy.locked:
             await asyncio.to_thread(self.policy.reload)
+
+    async def _try_to_publish(self) -> None:
+        # On a full disk the rule holds here and in the team, and `_maintain` tells peers later.
+        with contextlib.suppress(UnreadableState):
+            await self._publish()
 
     async def _publish(self) -> None:
         async with self._publishing:

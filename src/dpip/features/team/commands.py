@@ -10,6 +10,7 @@ import asyncio
 import os
 import socket
 import sys
+import time
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -28,10 +29,10 @@ from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.private.commands import add_token, period
-from dpip.features.team.client import TeamClient, TeamError
+from dpip.features.team.client import TeamClient, TeamError, TeamUnreachable
 from dpip.features.team.membership import keep_rules
 from dpip.features.team.protocol import AskRules, RulesAnswer, index_id
-from dpip.features.team.status import overridden_lines
+from dpip.features.team.status import VARIABLE, overridden_lines, still_holding
 from dpip.features.team.stored_rules import Teams
 from dpip.home import Home
 from dpip.simple.routing import TEAM
@@ -44,7 +45,6 @@ if TYPE_CHECKING:
     from dpip.features.guard.team_rules import TeamRules
     from dpip.settings import Settings
 
-VARIABLE = "DPIP_TEAM"
 Result = tuple[dict[str, Any], list[str]]
 
 
@@ -118,14 +118,14 @@ def _join(args: argparse.Namespace) -> Result:
     os.environ.pop(VARIABLE, None)
     loaded = settings.load()
     _check_new_member(loaded, invitation)
-    answer = asyncio.run(_ask_rules(invitation, loaded))
+    answer, confirmed_at = _current_or_stored_rules(invitation, loaded)
     record = setup.SetupRecord.of(loaded.home)
     wants_setup = not (args.no_setup or (record.port and "user" in record.files.values()))
     if wants_setup:
         setup.set_up(loaded, record, dry_run=True)
     has_same_index = index_id(index_root(upstream_of(loaded).index_url) or "") == answer.index
     with Databases(loaded.home) as databases:
-        rules = keep_rules(Teams(databases.state), invitation, answer)
+        rules = keep_rules(Teams(databases.state), invitation, answer, confirmed_at)
         overridden = databases.state.overridden()
     sys.stderr.writelines(f"warning: {line}\n" for line in overridden_lines(overridden))
     config.apply(loaded.home, "team", config.change(loaded.home, "team", invitation.text))
@@ -141,7 +141,7 @@ def _join(args: argparse.Namespace) -> Result:
         record.is_for_team = True
         done = setup.set_up(settings.load(), record, as_service=not args.no_service)
         lines += setup.describe(done, dry_run=False)
-    if not has_same_index:
+    if answer.index and not has_same_index:
         lines.append("The team's node uses another index, so public pages come from your own.")
     lines.append(
         "The team's node sees this machine's name and address, and which packages you ask for. It"
@@ -165,6 +165,27 @@ def _check_new_member(loaded: Settings, invitation: Invitation) -> None:
     with suppress(OSError):
         if invitation.key in Home(loaded.home).koi_identity.read_text("utf-8"):
             raise UsageError("this home is the team's node itself", hint="join on another machine")
+
+
+def _current_or_stored_rules(invitation: Invitation, loaded: Settings) -> tuple[RulesAnswer, float]:
+    """Return the team's rules, and when its node has confirmed them. Raises TeamError.
+
+    The home of a CI runner has rules before it joins: they come with its restored cache.
+    """
+    try:
+        return asyncio.run(_ask_rules(invitation, loaded)), time.time()
+    except TeamUnreachable as error:
+        if not Home(loaded.home).has_state():
+            raise
+        with Databases(loaded.home) as databases:
+            stored = Teams(databases.state).of(invitation.key)
+        if stored is None:
+            raise
+        (serial, confirmed_at), rules = stored
+        age = still_holding(max(0.0, time.time() - confirmed_at))
+        sys.stderr.write(f"warning: {error.message}; {age}\n")
+        # Which index the team's node has is not stored.
+        return RulesAnswer(serial, rules, index=""), confirmed_at
 
 
 async def _ask_rules(invitation: Invitation, loaded: Settings) -> RulesAnswer:

@@ -3,7 +3,7 @@
 It asks before it serves packages, unless it has just done so. So a laptop that was asleep has the
 rules before its first install, and nothing has to reach it. In the background it leaves a question
 open, which the team's node answers when the rules change: so they are recent when the network is
-gone. The last rules hold until newer ones arrive.
+gone. The last rules hold until newer ones arrive. If those cannot be stored, nothing is served.
 
 Away from the office, the team's node often does not refuse a connection: the packets are just
 dropped. Then each request of an install would wait for a time-out. So after one such wait the node
@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.features.guard.rules import Subject
 from dpip.features.guard.team_rules import TeamRules, decode_rules
@@ -65,7 +65,9 @@ class OlderRules(TeamError):
     default_hint = "if the team's node was restored from a backup, repeat the lost changes there"
 
 
-def keep_rules(teams: Teams, invitation: Invitation, answer: RulesAnswer) -> TeamRules:
+def keep_rules(
+    teams: Teams, invitation: Invitation, answer: RulesAnswer, confirmed_at: float
+) -> TeamRules:
     """Store the rules in a verified answer, and return them. Raises TeamError."""
     try:
         rules = decode_rules(answer.rules)
@@ -75,7 +77,7 @@ def keep_rules(teams: Teams, invitation: Invitation, answer: RulesAnswer) -> Tea
     except (msgspec.DecodeError, UsageError) as error:
         message = f"cannot read the rules of the team's node {invitation.url}: {error}"
         raise TeamError(message, hint="update dpip") from None
-    if not teams.keep(invitation.key, answer.serial, rules.routes, answer.rules, time.time()):
+    if not teams.keep(invitation.key, answer.serial, rules.routes, answer.rules, confirmed_at):
         raise OlderRules(f"the team's node {invitation.url} has older rules than this machine")
     return rules
 
@@ -100,7 +102,7 @@ class Membership:
         self._teams = teams
         self._apply = apply
         self._stored_rules = teams.kept()
-        """The serial of the rules in force, and when it was confirmed; None before the first."""
+        """The serial of the rules in force, and when it was confirmed; None without any."""
         self._saved_at = self._asked_at = 0.0
         self._asking: asyncio.Task[None] | None = None
         self._problem: DpipError | None = None
@@ -211,17 +213,32 @@ class Membership:
         if news is None or kept is None or news.serial <= kept.serial:
             answer = await self._client.ask(AskRules(kept.serial if kept else None, self._machine))
         if isinstance(answer, RulesAnswer):
-            await asyncio.to_thread(keep_rules, self._teams, self._client.invitation, answer)
-            await self._apply()
+            await self._adopt(answer, now)
             self._stored_rules, self._saved_at = KeptRules(answer.serial, now), now
         elif kept is not None:
             self._stored_rules = KeptRules(kept.serial, now)
             # The rules are confirmed every few seconds, which is too often to write to disk.
             if abs(now - self._saved_at) > SAVE_INTERVAL:
                 self._saved_at = now
-                await asyncio.to_thread(self._teams.confirm, now)
+                # On a full disk the rules are still current; they only look older after a restart.
+                with contextlib.suppress(DiskFull, HomeNotWritable):
+                    await asyncio.to_thread(self._teams.confirm, now)
         if isinstance(answer, CopiesWanted):
             # The team's node cannot reach a member, so its question comes as an answer.
             for subject in answer.subjects:
                 copies = await self._copies(Subject.parse(subject))
                 await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))
+
+    async def _adopt(self, answer: RulesAnswer, now: float) -> None:
+        """Store new rules and put them in force. If this home cannot, it has no rules any more."""
+        try:
+            await asyncio.to_thread(keep_rules, self._teams, self._client.invitation, answer, now)
+            await self._apply()
+        except TeamError:
+            # The answer is at fault, and must not take away the rules that hold.
+            raise
+        except DpipError as error:
+            # The stored rules are known to lack something, perhaps a block. So nothing is served.
+            self._stored_rules = None
+            message = f"the team's new rules cannot be stored: {error.message}"
+            raise TeamError(message, hint=error.hint) from None

@@ -6,6 +6,7 @@ commands `status` and `doctor` print all of it with `--json`, and else the lines
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -20,8 +21,9 @@ if TYPE_CHECKING:
     from dpip.client.ipc.process import RunningNode
     from dpip.settings import Settings
 
+VARIABLE = "DPIP_TEAM"
 MAX_NAMED = 10
-OLD_RULES = 86400.0
+OLD_RULES = 1800.0
 """Seconds after which each install mentions that the team's node cannot be reached."""
 
 
@@ -53,8 +55,9 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
     if team["age"] is None:
         message = f"the rules of the team are not known yet: {problem['message']}"
         raise NoTeamRules(message, hint=problem["hint"])
-    # To be away is normal.
-    if problem["error"] != "team-unreachable" or team["age"] > OLD_RULES:
+    # A laptop is often away for a moment. A CI runner is not, and its log is all that anybody sees.
+    is_runner = bool(os.environ.get(VARIABLE))
+    if is_runner or problem["error"] != "team-unreachable" or team["age"] > OLD_RULES:
         sys.stderr.write(f"dpip: warning: {problem['message']}; {rules_age(team)}\n")
 
 
@@ -100,6 +103,11 @@ def rules_age(team: dict[str, Any]) -> str:
         return "its rules are not known, so nothing is installed"
     if team["problem"] is None:
         return "its rules are current"
+    return still_holding(age)
+
+
+def still_holding(age: float) -> str:
+    """Return in words that rules hold which were last confirmed some seconds ago."""
     units = (("day", 86400), ("hour", 3600), ("minute", 60))
     unit, seconds = next((each for each in units if age >= each[1]), ("second", 1))
     count = int(age // seconds)

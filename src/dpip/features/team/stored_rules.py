@@ -46,10 +46,20 @@ class Teams:
         rows = self._state.read("SELECT rules FROM teams WHERE is_joined")
         return bytes(rows[0][0]) if rows else None
 
+    def of(self, key: str) -> tuple[KeptRules, bytes] | None:
+        """Return the version and the rules of a team, joined or not; None if there are none."""
+        rows = self._state.read("SELECT serial, confirmed_at, rules FROM teams WHERE key=?", key)
+        return (KeptRules(*rows[0][:2]), bytes(rows[0][2])) if rows else None
+
     def keep(
         self, key: str, serial: int, routes: Mapping[str, str], rules: bytes, now: float
     ) -> bool:
         """Store a team's rules, and let them hold. Returns False if newer ones are stored."""
+        return self._state.even_if_full(lambda: self._keep(key, serial, routes, rules, now))
+
+    def _keep(
+        self, key: str, serial: int, routes: Mapping[str, str], rules: bytes, now: float
+    ) -> bool:
         with self._state.transaction() as database:
             newer = "SELECT 1 FROM teams WHERE key=? AND serial>?"
             if database.execute(newer, (key, serial)).fetchall():
@@ -68,6 +78,9 @@ class Teams:
 
         It is at least the time in milliseconds, so it also grows past a restored backup.
         """
+        return self._state.even_if_full(lambda: self._own_serial(digest, now))
+
+    def _own_serial(self, digest: str, now: float) -> int:
         with self._state.transaction() as database:
             last = database.execute("SELECT digest, serial FROM own_rules").fetchone() or ("", 0)
             if last[0] == digest:

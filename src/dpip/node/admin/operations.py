@@ -27,10 +27,10 @@ class StateChanges:
         self, function: Callable[..., Any], then: Callable[[Any], Awaitable[None]] | None = None
     ) -> dict[str, Callable[..., Any]]:
         """Return the operation for a change, by its name. `then` gets the result of the change."""
-        change = partial(function, self._databases)
+        change, state = partial(function, self._databases), self._databases.state
 
         async def operation(**arguments: Any) -> Any:
-            result = await asyncio.to_thread(change, **arguments)
+            result = await asyncio.to_thread(state.even_if_full, partial(change, **arguments))
             await self.reload_rules()
             if then is not None:
                 await then(result)
