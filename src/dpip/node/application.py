@@ -138,6 +138,7 @@ class NodeApplication:
             "settings": live.in_force,
             "refusal": refusals.latest,
             "withheld": refusals.withheld,
+            "last_withheld": refusals.last_withheld,
             "store": partial(asyncio.to_thread, core.maintenance.use),
             **extensions.questions,
         }

@@ -11,7 +11,7 @@ import enum
 import re
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 
@@ -176,6 +176,14 @@ class PageContent(Protocol):
         ...
 
 
+class WithheldRelease(NamedTuple):
+    """A release of which rules have left no file on a page. `reason` is one line for the user."""
+
+    version: str
+    reason: str
+    upload_time: str | None
+
+
 @dataclass(frozen=True, slots=True)
 class Page:
     """The answer to a `PageRequest`."""
@@ -194,6 +202,8 @@ class Page:
     """A filter has changed the project, so the index's response no longer stands for it."""
     withheld: tuple[str, ...] = ()
     """Releases that rules have removed, for the user: "flask 3.1 (cooldown)"."""
+    withheld_releases: tuple[WithheldRelease, ...] = ()
+    """All of them, for tools that no command of dpip speaks for: `server/placeholders.py`."""
     cookies: tuple[str, ...] = ()
     """The Set-Cookie headers with which the index has just answered."""
 

@@ -175,8 +175,8 @@ class Story:
         # This command only reads the home: the block arrives by itself, also behind NAT.
         for laptop in (alice, bob):
             until(lambda: "steals tokens" in laptop.run("dpip rules"))  # noqa: B023
-        assert "(from versions: 1.0)" in alice.run("pip download -d ~ demo==1.1", fails=True)
-        assert "no version of demo==1.1" in alice.run("uv pip install demo==1.1", fails=True)
+        assert "No matching" in alice.run("pip download -d ~ demo==1.1", fails=True)
+        assert "demo==1.1 is blocked" in alice.run("uv pip install demo==1.1", fails=True)
         output = bob.run(f"{NEW_ENVIRONMENT} {POETRY} install --extras demo", fails=True)
         assert REASON in output
         assert "steals tokens" in self.build_image(extra="--extra demo")

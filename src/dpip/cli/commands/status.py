@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import DpipError
-from dpip.base.units import format_size
+from dpip.base.units import format_duration, format_size
 from dpip.cli import command_table
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Table, print_result
@@ -47,6 +47,7 @@ def run(args: argparse.Namespace) -> int:
         for ask in command_table.status_questions():
             facts |= ask(control.admin(home))
         facts["store"] = control.admin(home).get("store")
+        facts["withheld"] = control.admin(home).get("last_withheld")
     lines = _described(facts, loaded)
     table = Table.of_fields(lines, {facts["status"]: _STYLES.get(facts["status"], "bold yellow")})
     print_result(facts, *lines, as_json=args.json, table=table)
@@ -55,7 +56,13 @@ def run(args: argparse.Namespace) -> int:
 
 def _described(facts: dict[str, Any], loaded: settings.Settings) -> list[str]:
     """Return what needs attention, then what the node does, then where it is."""
-    lines = [f"status: {facts['status']}"]
+    lines = []
+    if withheld := facts.get("withheld"):
+        # It comes first: a plain tool may just have failed without saying why.
+        refusal, age = withheld["refusal"], format_duration(withheld["age"])
+        lines += [f"withheld: {refusal['message']} (asked for {age} ago)"]
+        lines += [f"  hint: {refusal['hint']}"]
+    lines.append(f"status: {facts['status']}")
     for problem in facts.get("problems", ()):
         lines.append(f"  {problem['part']}: {problem['message']} {problem.get('detail', '')}")
         lines.append(f"    hint: {problem['hint']}")

@@ -15,15 +15,16 @@ from cachetools import LRUCache
 from msgspec import structs
 
 from dpip.features.guard.rules import NoticeKind, Subject, listed_files, short_line, version_of
+from dpip.simple.page import WithheldRelease
 from dpip.simple.repository import UpstreamInvalid
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable
+    from collections.abc import Hashable, Sequence
 
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.policy import Guard
-    from dpip.features.guard.rules import Notice, ProjectRules
+    from dpip.features.guard.rules import ListedFile, Notice, ProjectRules
     from dpip.simple.model import Project
     from dpip.simple.page import Page, PageRequest
 
@@ -41,6 +42,8 @@ class Withheld(NamedTuple):
     """Files in cooldown that the lock file of a running command names."""
     whole: Notice | None
     """The block of the whole project, if there is one."""
+    releases: tuple[WithheldRelease, ...]
+    """The releases of which no file is left."""
 
 
 class _Decision(NamedTuple):
@@ -71,7 +74,9 @@ class WithheldFiles:
             known = _Decision(withheld, rules_version, min(until, guard.now() + DECISION_AGE))
             self._decisions[page.content.version] = known
         withheld = known.withheld
-        page = replace(page, withheld=_for_user(page.name, withheld))
+        page = replace(
+            page, withheld=_for_user(page.name, withheld), withheld_releases=withheld.releases
+        )
         if not (withheld.removed or withheld.pinned_only):
             return page
         return page.filtered(lambda project: without_withheld(project, withheld), withheld)
@@ -93,7 +98,29 @@ def _decide(guard: Guard, rules: ProjectRules, page: Page) -> tuple[Withheld, fl
         elif notice.kind is not NoticeKind.ALLOWED:
             removed.append(notice)
     until = min((notice.until or inf for notice in notices), default=inf)
-    return Withheld(tuple(removed), tuple(pinned_only), rules.block()), until
+    whole = rules.block()
+    releases = _without_any_file(page.name, files, removed, whole)
+    return Withheld(tuple(removed), tuple(pinned_only), whole, releases), until
+
+
+def _without_any_file(
+    name: str, files: Sequence[ListedFile], removed: Sequence[Notice], whole: Notice | None
+) -> tuple[WithheldRelease, ...]:
+    """Return the releases that lose all their files."""
+    if not removed:
+        return ()
+    left = {file.filename: file for file in files}
+    releases = {}
+    for notice in removed:
+        file = left.pop(notice.filename, None)
+        # With one reason for all releases, uv says it once.
+        reason = (whole or notice).message
+        release = WithheldRelease(notice.version, reason, file.upload_time if file else None)
+        releases[Subject("", notice.version).key] = release
+    # A release stays if one of its files does: a late wheel may be in cooldown, and its sdist not.
+    for version in {version_of(name, filename) for filename in left}:
+        releases.pop(Subject("", version).key, None)
+    return tuple(releases.values())
 
 
 def without_withheld(project: Project, withheld: Withheld) -> Project:
@@ -106,14 +133,9 @@ def without_withheld(project: Project, withheld: Withheld) -> Project:
         for file in project.files
         if file.filename not in removed
     )
-    gone = {notice.version for notice in withheld.removed}
-    # A version stays if one of its files does: a late wheel may be in cooldown, and its sdist not.
-    for version in tuple(gone):
-        gone -= {version_of(project.name, f.filename) for f in files if version in f.filename}
-    versions = [version for version in project.versions if version not in gone]
     # The list may say "1.0.0" where the names of the files say "1.0".
-    if other_spellings := {Subject("", each).key for each in gone.difference(project.versions)}:
-        versions = [each for each in versions if Subject("", each).key not in other_spellings]
+    gone = {Subject("", release.version).key for release in withheld.releases}
+    versions = [each for each in project.versions if Subject("", each).key not in gone]
     project = replace(project, files=files, versions=tuple(versions))
     if withheld.whole is not None:
         return replace(project, status=QUARANTINED, status_reason=withheld.whole.message)

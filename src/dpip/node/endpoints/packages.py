@@ -30,7 +30,7 @@ class PackageHandlers:
 
     def pages(self, view: View) -> PageResponses:
         """Build what answers `/simple/`."""
-        return PageResponses(view.pages, self.core.pages.rendered)
+        return PageResponses(view.pages, self.core.pages.rendered, with_placeholders=True)
 
     def archives(self, view: View) -> FileHandler:
         """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""

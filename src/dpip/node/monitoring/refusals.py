@@ -15,15 +15,17 @@ import re
 import time
 from collections import deque
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from dpip.base.handlers.requests import client_address
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
+from dpip.simple.server import project_of_placeholder
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from starlette.requests import Request
 
@@ -38,6 +40,10 @@ MAX_REQUESTS = 2000
 LONGEST_TEXT = 500
 MAX_LOOKUPS = 3
 """Projects for which `Explainer.excluded` is asked, which may ask upstream."""
+MAX_AGE = 3600.0
+"""Seconds for which `dpip status` mentions a refusal."""
+MAX_PROJECTS = 50
+"""Projects whose pages are read again for that."""
 MAX_CHECKED = 256 * 2**20
 """Bytes of a failed command's files that are hashed again: about a second."""
 _PAGE = re.compile(r"/(?:simple|pypi)/([^/]+)/")
@@ -126,6 +132,9 @@ class RecentRequests:
         path: str = request["path"]
         if not path.startswith(PATHS) or request.get(CROSS_SITE) or len(path) > LONGEST_TEXT:
             return
+        if (name := project_of_placeholder(path)) is not None:
+            # It is no file: the tool has found on the page that it cannot have this release.
+            path, error = f"/simple/{name}/", None
         texts = None
         if error is not None:
             texts = error.slug, error.message[:LONGEST_TEXT], error.hint[:LONGEST_TEXT]
@@ -162,6 +171,19 @@ def unsuitable(requests: Iterable[PackageRequest]) -> list[str]:
     return [name for name in pages if name is not None and name not in used]
 
 
+def unserved(requests: Iterable[PackageRequest]) -> Iterator[tuple[str, PackageRequest]]:
+    """Yield each project with its last request, unless that got a file. Newest first, as given."""
+    seen = set()
+    for request in requests:
+        name = request.page_of or request.file_of
+        # pip looks for a new version of itself after each command.
+        if name is None or name in seen or request.page_of == "pip":
+            continue
+        seen.add(name)
+        if request.page_of or request.error:
+            yield name, request
+
+
 class Refusals:
     """Finds out why a client's last requests failed."""
 
@@ -185,6 +207,19 @@ class Refusals:
     async def withheld(self, names: str) -> Refusal | None:
         """Return why files of one of some projects, separated by commas, are not on its page."""
         return await asyncio.to_thread(self._left_out, names.split(","))
+
+    async def last_withheld(self, client: str) -> dict[str, object] | None:
+        """Return the `refusal` by a rule that a client has met last, and its `age` in seconds.
+
+        This is for plain pip and uv, of whose failure the node never hears.
+        """
+        now = time.perf_counter()
+        requests = self._recent.since(now - MAX_AGE, client)
+        for name, request in islice(unserved(requests), MAX_PROJECTS):
+            # The rules are asked again, so a block that was lifted is not mentioned.
+            if refusal := await asyncio.to_thread(self._left_out, [name]):
+                return {"refusal": refusal, "age": now - request.began}
+        return None
 
     def _left_out(self, names: list[str]) -> Refusal | None:
         return next(filter(None, (each.left_out(names) for each in self._explainers)), None)

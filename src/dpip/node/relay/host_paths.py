@@ -23,7 +23,7 @@ from dpip.client.ipc.relay_protocol import FOLLOWED_PROJECT
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.relay.default_indexes import JSON_API
 from dpip.node.relay.errors import NotFollowed, NotForPackages
-from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest
+from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest, relative_prefix
 from dpip.node.relay.responses import with_notes
 from dpip.simple.codecs import render
 from dpip.simple.model import with_files
@@ -34,9 +34,13 @@ from dpip.simple.server import (
     METADATA_SUFFIX,
     JsonResponses,
     PageResponses,
+    answer_for_placeholder,
     freshness_of,
     page_request,
+    project_of_placeholder,
     redirect_to_normalized,
+    render_with_placeholders,
+    tool_for_placeholders,
 )
 
 if TYPE_CHECKING:
@@ -47,6 +51,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.files_by_hash import PublicIndexFiles
     from dpip.node.relay.host_links import Links
+    from dpip.simple.codecs import RenderedPage
     from dpip.simple.model import Project
     from dpip.simple.page import Page, PageSource
     from dpip.simple.server import RenderedPages, ServeFile
@@ -125,6 +130,8 @@ class HostPaths:
             raise FileNotFound("this is not for web pages")
         if not location:
             raise FileNotFound("there is nothing at /upstream/")
+        if (name := project_of_placeholder(location)) is not None:
+            return await answer_for_placeholder(self._pages, name, location)
         if (written := self._defaults.project_in(location)) is not None:
             if (redirect := redirect_to_normalized(http, written)) is not None:
                 return redirect
@@ -149,7 +156,7 @@ class HostPaths:
         if stand_in is not None:
             page = page.filtered(lambda project: _with_only(project, stand_in), stand_in)
         links = await self._links_of(request, page, stand_in)
-        rendered = await asyncio.to_thread(render, page.content.project, links.urls)
+        rendered = await asyncio.to_thread(self._render, request, page, links)
         # The proxy would tell the user of an outage. `with_notes` says what has happened instead.
         is_stale = page.is_stale and not (page.is_newer_than_index and request.context)
         response = await self._page_responses.respond(http, rendered, is_stale=is_stale)
@@ -185,6 +192,15 @@ class HostPaths:
             self._pass_on(request, name, stand_in)
             raise FileNotFound(f"no page lists a file {filename!r}")
         return record.key
+
+    def _render(self, request: HostRequest, page: Page, links: Links) -> RenderedPage:
+        # Behind a proxy, its command says why releases are withheld.
+        tool = None if request.context else tool_for_placeholders(request.http, page)
+        if tool is None or (public := self._defaults.public) is None:
+            return render(page.content.project, links.urls)
+        # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
+        folder = f"{relative_prefix(request.http)}{public.files}/packages/"
+        return render_with_placeholders(page, tool, links.urls, folder)
 
     def _request(self, http: Request, location: str) -> HostRequest:
         return HostRequest(http, location, self._rules.is_owner(http), self._rules.for_readers)

@@ -30,6 +30,12 @@ from dpip.simple.server.page_responses import (
     redirect_to_normalized,
     redirect_to_root,
 )
+from dpip.simple.server.placeholders import (
+    answer_for_placeholder,
+    project_of_placeholder,
+    render_with_placeholders,
+    tool_for_placeholders,
+)
 from dpip.simple.server.upload_server import UploadServer
 
 __all__ = [
@@ -47,11 +53,15 @@ __all__ = [
     "RequestedFile",
     "ServeFile",
     "UploadServer",
+    "answer_for_placeholder",
     "file_chunks",
     "freshness_of",
     "locks_all_files",
     "naming_outage",
     "page_request",
+    "project_of_placeholder",
     "redirect_to_normalized",
     "redirect_to_root",
+    "render_with_placeholders",
+    "tool_for_placeholders",
 ]

@@ -28,6 +28,12 @@ from dpip.simple.page import LOCKED_FILES, Freshness, LockedFiles, PageRequest, 
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat, accepts_gzip, choose_format
+from dpip.simple.server.placeholders import (
+    answer_for_placeholder,
+    project_of_placeholder,
+    render_with_placeholders,
+    tool_for_placeholders,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Hashable
@@ -58,31 +64,51 @@ class RenderedPages:
     def __init__(self) -> None:
         self._pages: LRUCache[Hashable, RenderedPage] = LRUCache(MAX_RENDERED, _size)
 
-    async def get(self, page: Page) -> RenderedPage:
-        """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid."""
-        content = page.content
-        if (rendered := self._pages.get(content.version)) is None:
-            rendered = await asyncio.to_thread(lambda: render(content.project))
-            self._pages[content.version] = rendered
+    async def get(self, page: Page, tool: str | None = None) -> RenderedPage:
+        """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid.
+
+        With a `tool`, it has the placeholders for that tool.
+        """
+        key = page.content.version, tool
+        if (rendered := self._pages.get(key)) is None:
+            rendered = self._pages[key] = await asyncio.to_thread(_render, page, tool)
         return rendered
 
 
+def _render(page: Page, tool: str | None) -> RenderedPage:
+    return render_with_placeholders(page, tool) if tool else render(page.content.project)
+
+
 class PageResponses:
-    """Answers requests for pages. Clients may cache a page for `max_age` seconds."""
+    """Answers requests for pages. Clients may cache a page for `max_age` seconds.
+
+    `with_placeholders` is for tools that run without a command of dpip, see `placeholders.py`.
+    """
 
     def __init__(
-        self, pages: PageSource, rendered: RenderedPages, *, max_age: int = PAGE_MAX_AGE
+        self,
+        pages: PageSource,
+        rendered: RenderedPages,
+        *,
+        max_age: int = PAGE_MAX_AGE,
+        with_placeholders: bool = False,
     ) -> None:
+        self._with_placeholders = with_placeholders
         self._pages = pages
         self._rendered = rendered
         self._fresh = f"max-age={max_age}"
 
     async def project(self, request: Request, name: str) -> Response:
         """Answer `/simple/<name>`. `name` is as the client has written it, such as "Flask/"."""
+        # The link of a placeholder is relative to its page.
+        if (project := project_of_placeholder(name)) is not None:
+            return await answer_for_placeholder(self._pages, project, name)
         if (redirect := redirect_to_normalized(request, name)) is not None:
             return redirect
         page = await self._pages.get(page_request(request, name.removesuffix("/")))
-        return await self.respond(request, await self._rendered.get(page), is_stale=page.is_stale)
+        tool = tool_for_placeholders(request, page) if self._with_placeholders else None
+        rendered = await self._rendered.get(page, tool)
+        return await self.respond(request, rendered, is_stale=page.is_stale)
 
     async def respond(self, request: Request, page: RenderedPage, *, is_stale: bool) -> Response:
         """Return a page in the format that the client prefers, or 304 if the client has it."""

@@ -1,0 +1,128 @@
+"""How plain pip and uv come to print why a release is withheld (decision 44).
+
+Of a release that is missing from a page, they say only "no matching version". So these two tools
+get a *placeholder* for it: a yanked wheel with a name of its own, which does not exist.
+
+    the tool              it prints the reason, because
+    needs a range         uv quotes why a release is yanked
+    has an exact version  it reads the metadata, whose `Name` is the reason; both quote such a name
+    reads no metadata     it asks for the wheel, and gets 403 with the reason as the phrase
+
+Both tools skip a release with a wrong name, and go on to other versions. So they choose what they
+would choose without the placeholder, and none gets into a lock file. An error for the metadata
+would end the search. And the real files cannot stay on the page as yanked: a tool that has one in
+its cache would install it for an exact version.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from msgspec import structs
+from packaging.version import InvalidVersion, Version
+
+from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import header
+from dpip.base.handlers.responses import uncached
+from dpip.simple.codecs import render, served_urls
+from dpip.simple.model import File, is_valid_name
+from dpip.simple.names import project_from_filename
+from dpip.simple.page import PageRequest
+from dpip.simple.repository import FileNotFound
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.simple.codecs.rendering import RenderedPage
+    from dpip.simple.page import Page, PageSource
+
+_SUFFIX = "-0withheld-py3-none-any.whl"
+_METADATA = ".metadata"
+_PIP = re.compile(r"pip/(\d{1,4})\.(\d{1,4})\S* \{")
+"""The User-Agent of pip itself. Other clients that call themselves pip add no JSON."""
+FIRST_PIP = (23, 2)
+"""An older pip reads no metadata file from a JSON page, so a placeholder would end its search."""
+
+
+class ReleaseWithheld(DpipError):
+    """The release is blocked or in cooldown, and a tool has asked for its placeholder."""
+
+    slug = "withheld"
+    http_status = 403
+    has_public_urls = True
+    default_hint = "see `dpip rules explain NAME`"
+
+
+def tool_for_placeholders(request: Request, page: Page) -> str | None:
+    """Return "pip" or "uv" if a page needs placeholders, and the client is known to skip them."""
+    agent = (header(request, b"user-agent") or "") if page.withheld_releases else ""
+    if (pip := _PIP.match(agent)) and (int(pip[1]), int(pip[2])) >= FIRST_PIP:
+        return "pip"
+    return "uv" if agent.startswith("uv/") else None
+
+
+def render_with_placeholders(
+    page: Page, tool: str, urls: Sequence[str] | None = None, folder: str = ""
+) -> RenderedPage:
+    """Render a page as `render` does, with placeholders whose links start with `folder`. Blocks."""
+    project, placeholders = page.content.project, _placeholders(page)
+    finals = [version for version in placeholders if not version.is_prerelease]
+    if tool == "pip" and finals and not project.files:
+        # pip never says why a release is yanked, but it tries one that is not.
+        placeholders[max(finals)] = structs.replace(placeholders[max(finals)], yanked=None)
+    files = list(placeholders.values())
+    links = [*(served_urls(project.files) if urls is None else urls)]
+    links += [folder + quote(file.filename) for file in files]
+    # A project in quarantine would be rendered without any file.
+    status = "active" if project.status == "quarantined" else project.status
+    versions = (*project.versions, *map(str, placeholders))
+    listed = replace(project, files=(*project.files, *files), versions=versions, status=status)
+    return render(listed, links)
+
+
+def project_of_placeholder(path: str) -> str | None:
+    """Return the project, if a path ends with the name of a placeholder or of its metadata."""
+    filename = path.rpartition("/")[2].removesuffix(_METADATA)
+    name = project_from_filename(filename) if filename.endswith(_SUFFIX) else None
+    return name if name and is_valid_name(name) else None
+
+
+async def answer_for_placeholder(pages: PageSource, name: str, path: str) -> Response:
+    """Return the metadata of a placeholder. For the wheel, raises ReleaseWithheld."""
+    filename = path.rpartition("/")[2].removesuffix(_METADATA)
+    for version, file in _placeholders(await pages.get(PageRequest(name))).items():
+        if file.filename != filename:
+            continue
+        reason = file.yanked or ""
+        if not path.endswith(_METADATA):
+            raise ReleaseWithheld(reason)
+        # pip would take square brackets for markup.
+        reason = reason.replace("[", "(").replace("]", ")")
+        metadata = f"Metadata-Version: 2.1\nName: {reason}\nVersion: {version}\n"
+        return uncached(metadata.encode(), "text/plain")
+    raise FileNotFound("this release is no longer withheld; try again")
+
+
+def _placeholders(page: Page) -> dict[Version, File]:
+    found = {}
+    for release in page.withheld_releases:
+        try:
+            version = Version(release.version)
+        except InvalidVersion:
+            # No tool would install it.
+            continue
+        found[version] = File(
+            f"{page.name.replace('-', '_')}-{version}{_SUFFIX}",
+            url="",
+            size=0,
+            # Tools that were told to exclude new releases complain of a file without a time.
+            upload_time=release.upload_time,
+            yanked=release.reason,
+        )
+    return found

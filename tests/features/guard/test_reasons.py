@@ -1,0 +1,128 @@
+"""Plain pip and uv print why a release is withheld, and choose what they would without it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.features.guard.records import aged, ask, command
+from tests.node.nodes import LocalNode, node
+from tests.programs import require
+from tests.simple.fixture_index import wheel
+from tests.simple.public_index import PublicIndex
+
+from dpip.client.setup import uv_values
+
+pytestmark = pytest.mark.process
+BLOCKED = "lamp==2.0 is blocked by the owner of this node: steals tokens"
+PROJECT = '[project]\nname="x"\nversion="0"\nrequires-python=">=3.11"\ndependencies=["lamp"]\n'
+
+
+@pytest.fixture
+def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalNode]:
+    """A node that plain tools use as after `dpip setup`. `young` 2.0 is in cooldown."""
+    monkeypatch.chdir(tmp_path)
+    with PublicIndex(folder=tmp_path) as index:
+        index.add("lamp", *(aged(wheel("lamp", version), 30) for version in ("1.0", "2.0")))
+        index.add("young", aged(wheel("young", "1.0"), 30), aged(wheel("young", "2.0"), 1))
+        for version in ("1.0", "2.0"):
+            index.add("desk", aged(wheel("desk", version, requires=[f"lamp=={version}"]), 30))
+        for name, value in (index.variables | {"NO_PROXY": "127.0.0.1"}).items():
+            monkeypatch.setenv(name, value)
+        monkeypatch.setenv("no_proxy", "127.0.0.1")
+        with node(tmp_path / "home", DPIP_COOLDOWN="7 days") as started:
+            values = uv_values(started.url, "user", {})
+            Path("uv.toml").write_text("".join(f"{key} = {values[key]}\n" for key in values))
+            yield started
+
+
+def run(*words: str | Path) -> tuple[int, str]:
+    """Return the exit code and the output of a tool, without its line breaks."""
+    environ = os.environ | {"UV_PYTHON": sys.executable, "UV_CACHE_DIR": str(Path.cwd() / "cache")}
+    done = subprocess.run(words, capture_output=True, text=True, check=False, env=environ)
+    return done.returncode, " ".join((done.stdout + done.stderr).split())
+
+
+def install(tool: str, running: LocalNode, *arguments: str) -> tuple[int, str]:
+    words = ("install", "--dry-run", "--target", "target", *arguments)
+    if tool == "uv":
+        return run(require("uv"), "pip", *words)
+    if tool == "old-uv":
+        uv = require("old-uv", "old-uv/bin/uv")
+        return run(uv, "--no-config", "--no-cache", "pip", *words, "-i", running.simple)
+    return run(require(tool, f"{tool}/bin/python"), "-m", "pip", *words, "-i", running.simple)
+
+
+def block(running: LocalNode, subject: str) -> None:
+    command(running.home, "block", subject, "--why", "steals tokens")
+
+
+@pytest.mark.parametrize("tool", ["pip", "uv", "old-uv"])
+def test_plain_tools_print_the_reason(running: LocalNode, tool: str) -> None:
+    block(running, "lamp==2.0")
+    for requirement, reason in {"lamp==2.0": BLOCKED, "young==2.0": "is in cooldown"}.items():
+        code, output = install(tool, running, requirement)
+        assert (code, reason in output) == (1, True), output
+    block(running, "lamp")
+    code, output = install(tool, running, "lamp")
+    assert (code, "lamp is blocked by the owner of this node: steals" in output) == (1, True), (
+        output
+    )
+
+
+@pytest.mark.parametrize("tool", ["pip", "old-pip", "uv", "old-uv"])
+def test_plain_tools_still_fall_back(running: LocalNode, tool: str) -> None:
+    block(running, "lamp==2.0")
+    code, output = install(tool, running, "desk", "young")
+    chosen = output.replace("==", "-").partition("Would install")[2]
+    assert code == 0, output
+    assert all(f"{name}-1.0" in chosen for name in ("desk", "lamp", "young")), output
+
+
+def test_a_lock_has_no_placeholder(running: LocalNode) -> None:
+    uv, lock = require("uv"), Path("uv.lock")
+    Path("pyproject.toml").write_text(PROJECT)
+    assert run(uv, "lock", "--upgrade-package", "lamp==1.0")[0] == 0
+    expected = lock.read_text()
+    assert run(uv, "lock", "--upgrade")[0] == 0
+    assert "lamp-2.0" in lock.read_text()
+    block(running, "lamp==2.0")
+    # uv may keep a yanked version that it has locked before.
+    code, output = run(uv, "lock", "--upgrade-package", "other")
+    assert (code, lock.read_text()) == (0, expected), output
+
+
+def test_a_tool_that_reads_no_metadata_gets_the_reason_and_no_cached_file(
+    running: LocalNode,
+) -> None:
+    uv, bad = require("uv"), aged(wheel("lamp", "2.0"), 30)
+    assert run(uv, "pip", "install", "--target", "before", "lamp==2.0")[0] == 0
+    block(running, "lamp==2.0")
+    Path("locked.txt").write_text(f"lamp==2.0 --hash=sha256:{bad.sha256}\n")
+    for code, output in (
+        run(uv, "pip", "install", "--target", "after", "--no-deps", "lamp==2.0"),
+        install("pip", running, "-r", "locked.txt"),
+    ):
+        assert (code != 0, BLOCKED in output) == (True, True), output
+
+
+def test_other_clients_get_no_placeholder(running: LocalNode) -> None:
+    block(running, "lamp==2.0")
+    for agent in ("poetry/2.1", "pip/26.3 dpip/0.1.0", 'pip/23.1.2 {"ci":null}'):
+        status, body = ask(f"{running.simple}lamp/", user_agent=agent)
+        assert (status, b"lamp-2.0" in body) == (200, False)
+
+
+def test_status_opens_with_the_latest_refusal(running: LocalNode) -> None:
+    block(running, "lamp==2.0")
+    assert install("pip", running, "lamp")[0] == 0
+    assert command(running.home, "status").startswith("status: ")
+    # Here pip says only that 2.0 is yanked.
+    assert install("pip", running, "lamp>1")[0] == 1
+    assert command(running.home, "status").startswith(f"withheld: {BLOCKED} (asked for ")
+    command(running.home, "block", "--undo", "lamp==2.0")
+    assert command(running.home, "status", "--json")["withheld"] is None
