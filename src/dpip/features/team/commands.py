@@ -147,7 +147,12 @@ def _join(args: argparse.Namespace) -> Result:
         "The team's node sees this machine's name and address, and which packages you ask for. It"
         " can also ask in which folders a package is installed."
     )
-    lines.append("Public pages come from it too, so you trust it as you trust your index.")
+    lines.append(
+        "It can change what you install: it can block packages, set a cooldown, exempt releases"
+        " from yours, add public hosts, and make any name its own. Public pages come from it too."
+        " So you trust it as you trust your index. It cannot change your settings or lift your own"
+        " blocks."
+    )
     lines.append("To undo this: dpip leave")
     return {
         "url": invitation.url,
