@@ -11,7 +11,7 @@ import enum
 import re
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 
@@ -179,6 +179,14 @@ class PageContent(Protocol):
         ...
 
 
+class WithheldRelease(NamedTuple):
+    """A release of which rules have left no file on a page. `reason` is one line for the user."""
+
+    version: str
+    reason: str
+    upload_time: str | None
+
+
 @dataclass(frozen=True, slots=True)
 class Page:
     """The answer to a `PageRequest`."""
@@ -199,6 +207,8 @@ class Page:
     """The index has no such page. It lists only the files that a filter has put back."""
     withheld: tuple[str, ...] = ()
     """Releases that rules have removed, for the user: "flask 3.1 (cooldown)"."""
+    withheld_releases: tuple[WithheldRelease, ...] = ()
+    """All of them, for tools that no command of dpip speaks for: `server/placeholders.py`."""
     cookies: tuple[str, ...] = ()
     """The Set-Cookie headers with which the index has just answered."""
 
