@@ -22,7 +22,7 @@ from tests.features.peers.transfer.lab import SWITCH, inside, ip
 from tests.simple.public_index import PublicIndex
 
 TEAM_HOST = "packages.example"
-_UNSHARE = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
+_UNSHARE = ["unshare", "--net", "--uts", "--pid", "--mount-proc", "--kill-child"]
 _BOOT = """
 ip link set lo up
 mount --bind "$0" /etc/hosts
@@ -48,7 +48,17 @@ class Machine:
     def enter(self) -> list[str]:
         """The start of a command that runs on this machine."""
         processes = f"--pid=/proc/{self.pid}/ns/pid_for_children"
-        return ["nsenter", f"-t{self.pid}", "-n", "-m", processes, "env", "-C", str(self.folder)]
+        return [
+            "nsenter",
+            f"-t{self.pid}",
+            "-n",
+            "-m",
+            "-u",
+            processes,
+            "env",
+            "-C",
+            str(self.folder),
+        ]
 
     def run(self, commands: str, *, fails: bool = False) -> str:
         """Run shell commands, and return their output. With `fails`, one of them has to fail."""
@@ -99,8 +109,18 @@ class Network:
         [path] = (self._folder / "tls").glob("*.pem")
         return path
 
-    def machine(self, name: str, *, has_index: bool = True, behind_nat: bool = False) -> Machine:
-        """Add a machine, which others know as NAME.example. Its tools have no caches."""
+    def machine(
+        self,
+        name: str,
+        *,
+        has_index: bool = True,
+        behind_nat: bool = False,
+        home_of: Machine | None = None,
+    ) -> Machine:
+        """Add a machine, which others know as NAME.example. Its tools have no caches.
+
+        With `home_of`, it shares the home folder of that machine.
+        """
         self._count += 1
         pid, address, port = self._boot(), f"10.47.0.{self._count}", f"port{self._count}"
         ip(f"link add {port} type veth peer name eth0 netns {pid}")
@@ -109,16 +129,23 @@ class Network:
             ip(f"addr add {address}/24 dev eth0", "link set eth0 up")
         with self._hosts.open("a") as hosts:
             hosts.write(f"{address} {name}.example\n")
-        home = self._folder / name
-        home.mkdir()
+        home, temporary = (
+            home_of.home if home_of else self._folder / name,
+            self._folder / f"{name}.tmp",
+        )
+        for folder in (home, temporary):
+            folder.mkdir(exist_ok=True)
         variables = self.index.variables.items()
         environ = {
             **{key: text for key, text in variables if has_index or "proxy" not in key.lower()},
             **dict.fromkeys(("NO_PROXY", "no_proxy"), "127.0.0.1,localhost,.example"),
             "HOME": str(home), "PATH": f"{self._folder / 'bin'}:{os.defpath}:/usr/sbin:/sbin",
             "PIP_NO_CACHE_DIR": "1", "PIP_DISABLE_PIP_VERSION_CHECK": "1", "UV_NO_CACHE": "1",
+            "TMPDIR": str(temporary),
         }  # fmt: skip
-        return Machine(self._behind(pid) if behind_nat else pid, address, home, home, environ)
+        pid = self._behind(pid) if behind_nat else pid
+        subprocess.run(["nsenter", f"-t{pid}", "-u", "hostname", name], check=True)
+        return Machine(pid, address, home, home, environ)
 
     def _behind(self, router: int) -> int:
         """Start a machine to which nobody has a route, and which has the address of its router."""
