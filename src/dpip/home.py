@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import os
 import stat
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, OnAnotherMachine
+from dpip.base.system import machines
 from dpip.base.system.files import create, is_private, make_private
+from dpip.base.system.locks import is_held
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,16 +45,26 @@ class _Entry:
         return self._name if home is None else home.root / self._name
 
 
+class _SharedEntry(_Entry):
+    """A path that is the same on all machines that share a home."""
+
+    def __get__(self, home: Home | None, owner: type[Home]) -> Path:
+        return super().__get__(home and home.shared, owner)
+
+
 @dataclass(frozen=True)
 class Home:
-    """The layout of a home: the one place that names its files."""
+    """The layout of a home: the one place that names its files.
+
+    On a guest of a shared home, `root` is a local folder, see `on_this_machine`.
+    """
 
     root: Path
 
-    config = _Entry("config.toml")
-    mirror_config = _Entry("mirror.toml")
-    owner_key = _Entry("owner.key")
-    setup_record = _Entry("setup.json")
+    config = _SharedEntry("config.toml")
+    mirror_config = _SharedEntry("mirror.toml")
+    owner_key = _SharedEntry("owner.key")
+    setup_record = _SharedEntry("setup.json")
     """What `dpip setup` has changed."""
     keys = _Entry("keys")
     """Private keys of IPNS names."""
@@ -99,7 +112,7 @@ class Home:
     tools = _Entry("tools")
     """The certificates of the proxies of commands."""
     gitignore = _Entry(".gitignore")
-    lan_hint = _Entry("lan-hint")
+    lan_hint = _SharedEntry("lan-hint")
     """Exists once the user has been told of the setting `lan`."""
 
     log = _Entry("node.log")
@@ -112,13 +125,64 @@ class Home:
     kubo_lock = _Entry("kubo.lock")
     refresh_lock = _Entry("refresh.lock")
 
+    claim = _SharedEntry(machines.CLAIM)
+    """Names the keeper: the one machine that opens the databases."""
+    changes = _SharedEntry("changes")
+    """Changes of rules that guests have made. Exists once the home has had a guest."""
+    changes_lock = _Entry("changes.lock")
+    shared_link = _Entry("shared-home")
+    """In a guest's local folder: a link to the home."""
+    state_version = _Entry("state.copied")
+    catalog_version = _Entry("cache.copied")
+    """These two say what a guest has last copied from the keeper."""
+
+    @property
+    def is_guest(self) -> bool:
+        """Whether this is the local folder for a home that another machine keeps."""
+        return os.path.islink(self.shared_link)  # noqa: PTH114 - this one raises no error
+
+    @property
+    def shared(self) -> Home:
+        """The home as the user knows it. Except on a guest, that is this one."""
+        return Home(self.shared_link.readlink()) if self.is_guest else self
+
+    def has_guests(self) -> bool:
+        """Return whether other machines may change the rules and the settings."""
+        return self.is_guest or os.path.isdir(self.changes)  # noqa: PTH112 - as above
+
+    def claim_databases(self) -> None:
+        """Keep other machines from the databases while this process runs. Call it after `prepare`.
+
+        Raises OnAnotherMachine.
+        """
+        if not self.is_guest and (keeper := machines.other_keeper(self.root)) is not None:
+            # This process has found the home before it had a keeper.
+            message = f"{keeper} has just begun to use {self.root}"
+            raise OnAnotherMachine(message, hint="run this command again")
+
+    def require_keeper(self, what: str) -> None:
+        """Raise OnAnotherMachine on a guest. `what` is the subject of the message."""
+        if self.is_guest:
+            raise OnAnotherMachine(
+                f"{what} needs the databases of {self.shared.root}, which {self.keeper()} has",
+                hint="run it there, or run `dpip node stop` there and here. If that machine is"
+                f" gone for good, delete {self.claim}",
+            )
+
+    def keeper(self) -> str:
+        """Return the host name of the keeper. Only a guest may ask: the keeper has it locked."""
+        host = ""
+        with contextlib.suppress(OSError):
+            host = machines.Claim.decode(self.claim.read_bytes()).host
+        return host or "another machine"
+
     def has_state(self) -> bool:
         """Return whether the home has, or had, databases. Commands that only read create none.
 
         Raises HomeTooOld, so that nobody takes such a home for one without rules.
         """
         check_format(self.root)
-        return self.state_mark.exists() or self.state.exists()
+        return self.state_mark.exists() or self.state.exists() or self.is_guest
 
     def published_index(self, name: str) -> Path:
         """Return the database of the index that is published under an IPNS name."""
@@ -206,6 +270,40 @@ def prepare(home: Path) -> None:
             _hide_from_git(home)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
+
+
+def on_this_machine(home: Path, *, creates: bool = False) -> Path:
+    """Return a home, or a local folder in its place if another machine has its databases.
+
+    With `creates`, a new home is made and claimed now, so that of several machines that start
+    together all but one learn here that they are guests. Raises HomeNotWritable.
+    """
+    if Home(home).is_guest:
+        return home
+    if creates and not os.path.exists(Home(home).claim):  # noqa: PTH110 - this one raises no error
+        try:
+            prepare(home)
+        except DpipError:
+            return home  # whoever uses it reports that
+
+    def has_local_node() -> bool:
+        # Taking the home over would leave that node behind, on the port of the next one.
+        return is_held(Home(machines.local_folder(home)).node_lock)
+
+    if machines.other_keeper(home, claims=creates, stays_guest=has_local_node) is None:
+        return home
+    try:
+        local = Home(machines.make_local_folder(home))
+        with contextlib.suppress(FileExistsError):
+            local.shared_link.symlink_to(home.resolve())
+    except OSError as error:
+        message = f"another machine is using {home}, and this one has no folder of its own"
+        hint = "set TMPDIR to a directory on this machine"
+        raise HomeNotWritable(f"{message}: {error.strerror or error}", hint=hint) from None
+    # Compute nodes may have the home read-only.
+    with contextlib.suppress(OSError):
+        local.changes.mkdir(mode=0o700)
+    return local.root
 
 
 def protect(file: Path) -> None:

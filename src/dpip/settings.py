@@ -12,7 +12,7 @@ from dpip.base.invitation import Invitation
 from dpip.base.quantities import OFF, parse_duration, parse_size
 from dpip.base.system.places import default_home
 from dpip.base.timeouts import Timeouts
-from dpip.home import Home
+from dpip.home import Home, on_this_machine
 
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747
@@ -36,6 +36,8 @@ SELECT_PACKAGES = (
     "osv_feeds",
 )  # fmt: skip
 """Settings that decide which packages a node offers."""
+_OF_THE_KEEPER = ("host", "public_url", "tls_files")
+"""Settings in the file of a shared home that describe one machine. Its guests ignore them."""
 
 
 def default_index() -> tuple[str, ...]:
@@ -290,18 +292,28 @@ class Settings:
 
 
 def load(
-    flags: Mapping[str, Any] | None = None, environ: Mapping[str, str] | None = None
+    flags: Mapping[str, Any] | None = None,
+    environ: Mapping[str, str] | None = None,
+    *,
+    for_node: bool = False,
 ) -> Settings:
     """Return the effective settings; flags that are None are ignored.
 
+    `for_node`: the caller is about to start a node, so a new home is created.
     Raises UsageError for an unknown setting or an invalid value.
     """
     given = {key: value for key, value in (flags or {}).items() if value is not None}
     environ = os.environ if environ is None else environ
     home = find_home(given.get("home"), environ)
-    merged = {**from_file(Home(home).config), **_from_environment(environ), **given}
+    in_file = from_file(Home(home).config)
+    if Home(home).is_guest:
+        in_file = {name: value for name, value in in_file.items() if name not in _OF_THE_KEEPER}
+    merged = {**in_file, **_from_environment(environ), **given}
     merged["home"] = str(home)
     values = {key: coerce(key, value) for key, value in merged.items()}
+    # Only now, so that invalid settings leave the home as it is.
+    if for_node and on_this_machine(home, creates=True) != home:
+        return load(flags, environ)  # another machine was first
     return Settings(**values, timeouts=Timeouts.from_environment(environ))
 
 
@@ -356,8 +368,9 @@ def _units(name: str) -> tuple[tuple[str, int], ...]:
 
 
 def find_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.environ) -> Path:
-    """Return the home directory, without reading its configuration file."""
-    return Path(flag or environ.get(ENVIRONMENT_PREFIX + "HOME") or default_home()).expanduser()
+    """Return the home directory as `on_this_machine` does, without reading its configuration."""
+    named = flag or environ.get(ENVIRONMENT_PREFIX + "HOME") or default_home()
+    return on_this_machine(Path(named).expanduser())
 
 
 def names() -> tuple[str, ...]:

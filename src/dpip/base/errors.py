@@ -121,6 +121,15 @@ class AlreadyRunning(DpipError):
     default_hint = "see `dpip status`; a home can have only one node"
 
 
+class OnAnotherMachine(DpipError):
+    """Several machines share the home, and this works only on the one that has its databases."""
+
+    slug = "on-another-machine"
+    exit_code = 5
+    default_hint = "run it on that machine"
+    http_status = 409
+
+
 class NotRunning(DpipError):
     """No node is running on this home directory."""
 

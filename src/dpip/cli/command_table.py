@@ -87,6 +87,12 @@ COMMANDS: dict[str, tuple[str, str]] = {
 RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 """Commands that parse their arguments themselves."""
 
+NEED_KEEPER: frozenset[str] = frozenset(
+    {"index", "ipfs", "mirror", "invite", "private import", "peers remove", "store pin"}
+    | {"store unpin", "store pins", "node backup", "node restore", "node recover"}
+)
+"""Commands that a guest of a shared home refuses: it has no lasting place for what they keep."""
+
 OTHER_NAMES: dict[str, str] = {
     "add": "install",
     "upgrade": "install --upgrade",

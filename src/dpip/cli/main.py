@@ -16,7 +16,7 @@ import sys
 
 from dpip import __version__
 from dpip.base.system.streams import use_utf8
-from dpip.cli.command_table import COMMANDS, RAW_COMMANDS, print_cached_result
+from dpip.cli.command_table import COMMANDS, NEED_KEEPER, RAW_COMMANDS, print_cached_result
 from dpip.cli.streams import guarded
 
 TYPE_CHECKING = False
@@ -196,6 +196,11 @@ def _run(name: str, argv: list[str]) -> int:
         # For all that reads settings, also in child processes.
         os.environ["DPIP_HOME"] = str(home)
     try:
+        for command in NEED_KEEPER & {name, f"{name} {getattr(args, 'action', '')}"}:
+            from dpip.home import Home
+            from dpip.settings import find_home
+
+            Home(find_home()).require_keeper(f"`dpip {command}`")
         return int(args.run(args))
     finally:
         if before is not None:

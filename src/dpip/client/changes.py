@@ -7,10 +7,12 @@ The node must know it by its name: see `StateChanges` in `node/admin/operations.
 from __future__ import annotations
 
 import getpass
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 from dpip.client.control import restart_if_outdated
 from dpip.client.ipc.admin import Admin
+from dpip.home import Home
 from dpip.simple.routing import DEFAULT_SOURCE, normalize_route
 from dpip.store.databases import Databases
 
@@ -26,12 +28,26 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
     """
     # Older code may not know this change, or may not enforce it as this code promises.
     restart_if_outdated(home)
+    if Home(home).has_guests():
+        return _change_shared(home, function, arguments)
     if (admin := Admin.find(home)) is not None:
         return admin.post(function.__name__, **arguments)
     with Databases(home) as databases:
         result = function(databases, **arguments)
     if (admin := Admin.find(home)) is not None:
         admin.post("reload")  # it has started meanwhile
+    return result
+
+
+def _change_shared(home: Path, function: Callable[..., Any], arguments: dict[str, object]) -> Any:
+    """Make a change in a home that machines share. The nodes of the others find it there."""
+    with (
+        Databases(home) as databases,
+        databases.state.passing_on() if databases.home.is_guest else nullcontext(),
+    ):
+        result = function(databases, **arguments)
+    if (admin := Admin.find(home)) is not None:
+        admin.post("catch_up", with_pages=False)
     return result
 
 

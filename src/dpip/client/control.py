@@ -39,6 +39,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import __version__
+from dpip.base.cache_directory import state
 from dpip.base.errors import (
     AlreadyRunning,
     DiskFull,
@@ -157,6 +158,8 @@ def ensure_running(settings: Settings) -> RunningNode:
     home, variables = settings.home, _inherited(os.environ)
     with _as_user(home) as has_other_users:
         found = _settled(home)
+        if found and Home(home).has_guests():
+            found = _caught_up(home, found, with_pages=not has_other_users)
         if found and found.variables is None:
             return _shared(settings, found, may_restart=not has_other_users)
         has_our_variables = found is not None and found.variables == variables
@@ -172,6 +175,22 @@ def ensure_running(settings: Settings) -> RunningNode:
         if found:
             stop(home)
         return _start_on_any_port(settings, variables, user_environment(os.environ))
+
+
+def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
+    """Return the node of a shared home once it has what other machines have changed."""
+    record = str(Home(home).node_record)
+    before = state(record)
+    # A node that does not answer may have begun to restart by itself.
+    with contextlib.suppress(NotRunning):
+        if not Admin(home, node).post("catch_up", with_pages=with_pages):
+            return node
+    # It keeps its process and its lock, but writes a new record.
+    timeouts = Timeouts.from_environment()
+    deadline = time.monotonic() + timeouts.node_stop + timeouts.node_start
+    while state(record) in {before, ""} and is_locked(home) and time.monotonic() < deadline:
+        time.sleep(0.02)
+    return _settled(home)
 
 
 def _in_use(node: RunningNode, variables: Mapping[str, str]) -> DpipError:
@@ -364,7 +383,7 @@ def _start_on_any_port(
     try:
         return start(settings, environ=environ)
     except PortTaken:
-        if needs_port(settings.home):
+        if needs_port(settings.home) and not _is_owners_port(settings):
             raise
         # Commands find the port in the record, so any free one will do.
         return start(settings, ["--port", "0"], environ)
@@ -373,6 +392,17 @@ def _start_on_any_port(
         if (found := wait_for(settings.home)) is None:
             raise
         return found
+
+
+def _is_owners_port(settings: Settings) -> bool:
+    """Return whether another node of a shared home has its port, such as that of another job."""
+    if not Home(settings.home).has_guests():
+        return False
+    try:
+        connect(settings.url, Owner(settings.home).token(), timeout=2.0).close()
+    except OSError:
+        return False
+    return True
 
 
 def needs_port(home: Path) -> bool:

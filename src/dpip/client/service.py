@@ -17,7 +17,7 @@ from dpip.base.system import services
 from dpip.base.system.places import PIP_FILE, default_home
 from dpip.client.control import stop
 from dpip.client.ipc.process import read_record
-from dpip.home import prepare
+from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -45,11 +45,13 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     path = _file(home)
     with _manager_errors():
         services.require_manager(path)
-    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(home.absolute())]
+    # Machines that share a home share this file too.
+    shared = Home(home).shared.root
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(shared.absolute())]
     # The sandbox would not let the node create it.
     if not home.is_dir():
         prepare(home)
-    text = services.describe(path, command, _variables(environ), home.resolve())
+    text = services.describe(path, command, _variables(environ), shared.resolve())
     if path.is_file() and path.read_text("utf-8") == text and read_record(home):
         return path
     with contextlib.suppress(NotRunning):
@@ -91,6 +93,7 @@ def advice(home: Path) -> str:
 
 
 def _file(home: Path) -> Path:
+    home = Home(home).shared.root
     digest = sha256(os.fsencode(home.resolve())).hexdigest()[:8]
     is_default = home.resolve() == default_home().resolve()
     return services.file_of("dpip" if is_default else f"dpip-{digest}")

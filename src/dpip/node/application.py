@@ -20,6 +20,7 @@ from dpip.node.monitoring.refusals import DeletionExplainer, Refusals
 from dpip.node.monitoring.status import Status
 from dpip.node.relay.relay import Relay
 from dpip.node.routing import AND_BELOW, router
+from dpip.node.shared_home import SharedHome
 from dpip.simple.server import JsonResponses, redirect_to_root
 
 if TYPE_CHECKING:
@@ -42,6 +43,8 @@ class NodeApplication:
         self._core = core
         self._extensions = extensions
         self._stats = RequestStats(traffic=core.traffic)
+        self._settings = LiveSettings(core.settings, launch, extensions.live_settings)
+        self.shared_home = SharedHome(core, self._settings, self._reload)
         self._policy = policy = Policy(
             core.access,
             core.owner,
@@ -49,7 +52,7 @@ class NodeApplication:
             core.files,
             rules=extensions.rules,
             remote_blocks=extensions.remote_blocks,
-            before_packages=extensions.before_packages,
+            before_packages=[self.shared_home.require_current, *extensions.before_packages],
         )
         self._packages = PackageHandlers(core, extensions.rules)
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)
@@ -65,7 +68,7 @@ class NodeApplication:
             is_owner=policy.is_owner,
             traffic=core.traffic,
         )
-        self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes(launch))
+        self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes())
         self._stats.routes = frozenset(route.first_segment for route in self.routes)
         self.asgi = self._asgi()
 
@@ -100,10 +103,10 @@ class NodeApplication:
             Route("/integrity/{key}/{filename:rest}", GET, Access.FILE_FACTS, provenance),
         ]
 
-    def _owner_routes(self, launch: Launch) -> list[Route]:
+    def _owner_routes(self) -> list[Route]:
         """Return the paths for the owner's commands, and for operators."""
         core, services = self._core, self._extensions.services
-        admin, status = self._admin(launch), Status(core, services)
+        admin, status = self._admin(), Status(core, services)
         metrics = Metrics(core, self._stats, services)
         return [
             Route("/admin/{name}", None, Access.ADMIN, lambda _: admin.answer),
@@ -118,20 +121,21 @@ class NodeApplication:
             ),
         ]
 
-    def _admin(self, launch: Launch) -> AdminServer:
+    async def _reload(self) -> None:
+        """Apply what another process has changed in `state.db`."""
+        await self._core.changes.reload_rules()
+        for service in self._extensions.services:
+            await service.reload()
+
+    def _admin(self) -> AdminServer:
         """Build the admin API."""
         core, extensions = self._core, self._extensions
         explainers = [*extensions.explainers, DeletionExplainer(core.pages.deleted)]
         refusals = Refusals(self._stats.recent, core.index, core.stored, explainers)
-        live = LiveSettings(core.settings, launch, extensions.live_settings)
+        live = self._settings
 
         async def stop() -> None:
             core.stop.set()
-
-        async def reload() -> None:
-            await core.changes.reload_rules()
-            for service in extensions.services:
-                await service.reload()
 
         questions: Operations = {
             "launch": live.launch,
@@ -144,7 +148,8 @@ class NodeApplication:
         changes: Operations = {
             "reload_settings": live.reload_settings,
             "stop": stop,
-            "reload": reload,
+            "reload": self._reload,
+            "catch_up": self.shared_home.catch_up,
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),
             **extensions.changes,

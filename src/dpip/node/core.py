@@ -51,6 +51,8 @@ class NodeCore:
         self.supervisor = supervisor or Supervisor()
         self.stop = asyncio.Event()
         """Once it is set, the servers end, and so must responses that would go on for ever."""
+        self.restarts = False
+        """Whether the node is to be built again once it has stopped."""
         self.owner = Owner(settings.home)
 
         # Where packages come from, and who may have them

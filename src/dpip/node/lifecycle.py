@@ -76,6 +76,7 @@ class Node:
             service.start(url)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
         start("changes of other processes", self._find_private_blocks, every=RELOAD_INTERVAL)
+        start("changes of other machines", self._http.shared_home.follow, every=RELOAD_INTERVAL)
         start("deleted folders", partial(asyncio.to_thread, self._restore), every=RELOAD_INTERVAL)
         start(
             "store maintenance",

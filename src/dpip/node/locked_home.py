@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import AlreadyRunning, HomeNotWritable
 from dpip.base.system.files import is_read_only
-from dpip.client.ipc.process import home_lock, is_own_directory, read_record, temporary_home
+from dpip.base.system.machines import is_own_directory
+from dpip.client.ipc.process import home_lock, read_record, temporary_home
 from dpip.home import Home, belongs_to_process, check_format, disk_errors
 
 if TYPE_CHECKING:
@@ -37,6 +38,13 @@ def locked_home(settings: Settings) -> Iterator[Settings]:
     Raises AlreadyRunning, HomeTooOld, HomeNotWritable and DiskFull.
     """
     home = settings.home
+    if Home(home).is_guest and settings.host in {"0.0.0.0", "::"}:
+        # Such as a second container on one volume. It would answer with another key than the first.
+        shared = Home(home).shared
+        raise AlreadyRunning(
+            f"{shared.keeper()} is using {shared.root}, so only its node may serve the network",
+            hint=f"stop that node first. If that machine is gone for good, delete {shared.claim}",
+        )
     if not is_read_only(home):
         with home_lock(home):
             yield settings

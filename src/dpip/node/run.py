@@ -8,8 +8,10 @@ import gc
 import logging
 import os
 import sys
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.system.processes import on_stop_request
@@ -18,6 +20,7 @@ from dpip.home import Home
 from dpip.node.http.server import serve
 from dpip.node.locked_home import locked_home
 from dpip.node.monitoring.logs import logging_to
+from dpip.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -45,11 +48,33 @@ def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], 
             if config.home != settings.home:
                 text = "%s is read-only: the node works on a copy in %s"
                 log.warning(text, settings.home, config.home, extra={"fault": "read-only-home"})
-            with new_runner() as runner:
-                runner.run(_run_as_process(partial(build, config, launch)))
+            _run_until_stopped(config, launch, build)
     finally:
         os.umask(before)
     return 0
+
+
+def _run_until_stopped(
+    settings: Settings, launch: Launch, build: Callable[[Settings, Launch], Node]
+) -> None:
+    """Run a node, and a new one each time that it asks for a restart (`shared_home.py`)."""
+    urls: list[str] = []
+
+    def on_ready(url: str) -> None:
+        # Whoever has started the process reads one line only.
+        if not urls:
+            _print_ready(url)
+        urls.append(url)
+
+    while True:
+        with new_runner() as runner:
+            if not runner.run(_run_as_process(partial(build, settings, launch), on_ready)):
+                return
+        gc.unfreeze()  # or the parts of each former node would stay in memory
+        if settings.port == 0:
+            # Commands that are running know the node by its port.
+            launch = replace(launch, flags={**launch.flags, "port": urlsplit(urls[-1]).port})
+        settings = load({**launch.flags, "home": settings.home})
 
 
 def new_runner() -> asyncio.Runner:
@@ -62,16 +87,25 @@ def new_runner() -> asyncio.Runner:
     return asyncio.Runner(loop_factory=loop_factory)
 
 
-async def _run_as_process(build: Callable[[], Node]) -> None:
-    """Build and serve a node, with the steps that concern the whole process."""
+async def _run_as_process(build: Callable[[], Node], on_ready: Callable[[str], None]) -> bool:
+    """Build and serve a node, with the steps that concern the whole process.
+
+    Returns whether the node has stopped for a restart.
+    """
     trim = use_one_heap()
     node = build()
     # The collector need not visit modules and parts again and again.
     gc.freeze()
-    on_stop_request(asyncio.get_running_loop(), node.stop.set)
+
+    def stop() -> None:
+        node.core.restarts = False
+        node.stop.set()
+
+    on_stop_request(asyncio.get_running_loop(), stop)
     if trim is not None:
         node.supervisor.start("memory", lambda: asyncio.to_thread(trim), every=TRIM_INTERVAL)
-    await serve_until_stopped(node, on_ready=_print_ready)
+    await serve_until_stopped(node, on_ready)
+    return node.core.restarts
 
 
 def _print_ready(url: str) -> None:

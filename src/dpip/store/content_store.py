@@ -49,6 +49,7 @@ from dpip.ipfs.errors import (
 from dpip.ipfs.recipes import Search
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import prefetched_hashes
+from dpip.store.shared_packages import GuestArchives
 from dpip.store.sqlite import DatabaseTooNew
 
 if TYPE_CHECKING:
@@ -154,9 +155,11 @@ def open_archives(home: Path) -> ArchiveStore:
 
     Raises DiskFull, HomeNotWritable and UsageError.
     """
-    url = settings.load({"home": home}).archive_url
+    paths, url = Home(home), settings.load({"home": home}).archive_url
     with disk_errors(home):
-        return _open_bucket(Home(home).archives, url) if url else LocalArchives(Home(home).archives)
+        if url:
+            return _open_bucket(paths.archives, url)
+        return GuestArchives(paths) if paths.is_guest else LocalArchives(paths.archives)
 
 
 def _open_bucket(root: Path, url: str) -> ArchiveStore:

@@ -30,14 +30,18 @@ if TYPE_CHECKING:
 class MarkedFiles:
     """A set of SHA-256 hashes. Only `in` sees what other processes have added meanwhile."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._hashes = {path.name for path in self._folder.glob("*")}
+    def __init__(self, home: Path, place: Path) -> None:
+        self._folder = home / place
+        # A guest of a shared home reads the keeper's archives, so their marks hold there too.
+        self._folders = {self._folder, Home(home).shared.root / place}
+        self._hashes = {path.name for folder in self._folders for path in folder.glob("*")}
 
     def __contains__(self, sha256: object) -> bool:
         name = str(sha256)
         # The node goes on storing files while a command publishes, which may take hours.
-        return name in self._hashes or (is_sha256(name) and (self._folder / name).exists())
+        return name in self._hashes or (
+            is_sha256(name) and any((folder / name).exists() for folder in self._folders)
+        )
 
     def __iter__(self) -> Iterator[str]:
         return iter(tuple(self._hashes))
@@ -73,14 +77,14 @@ class ReaderFiles(MarkedFiles):
     """The archives that came as private packages. The public index may have some of them too."""
 
     def __init__(self, home: Path) -> None:
-        super().__init__(Home(home).reader_files)
+        super().__init__(home, Home.reader_files)
 
 
 class OwnerFiles(MarkedFiles):
     """The archives that only the owner may read."""
 
     def __init__(self, home: Path) -> None:
-        super().__init__(Home(home).owner_files)
+        super().__init__(home, Home.owner_files)
 
     def discard(self, sha256: str) -> None:
         """Remove the mark of an archive that has also come from a source of the node's index."""

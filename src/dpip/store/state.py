@@ -23,8 +23,9 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
 from dpip.base.system.databases import DatabaseFormat
-from dpip.home import STATE_FORMAT, Home, protect
+from dpip.home import STATE_FORMAT, Home, disk_errors, prepare, protect
 from dpip.simple.routing import PRIVATE, add_team_routes
+from dpip.store import shared_state
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 
 if TYPE_CHECKING:
@@ -83,7 +84,14 @@ class State:
 
     def __init__(self, home: Path, *, recovering: bool = False) -> None:
         paths = Home(home)
-        self._path, self._lock = paths.state, threading.Lock()
+        self._home, self._path, self._lock = paths, paths.state, threading.Lock()
+        prepare(home)
+        paths.claim_databases()
+        if paths.is_guest and not self._path.exists():
+            # A guest has only a copy, which the cleaning of temporary files may take.
+            with disk_errors(home):
+                paths.state_mark.unlink(missing_ok=True)
+                paths.state_version.unlink(missing_ok=True)
         if not recovering and paths.recovery_mark.exists():
             raise StateLost(f"the recovery of {self._path} was interrupted")
         # The mark is written after the database and read before it, so a new home is never refused.
@@ -105,6 +113,21 @@ class State:
         with contextlib.suppress(OSError):  # the next process tries again
             if not paths.state_mark.exists():
                 paths.state_mark.write_text(_MARK)
+        try:
+            self.catch_up()
+        except BaseException:
+            self.close()
+            raise
+
+    def catch_up(self) -> None:
+        """Apply what other machines that share the home have changed."""
+        update = shared_state.copy_in if self._home.is_guest else shared_state.take_in
+        with disk_errors(self._home.root), self.connection() as connection:
+            update(self._home, connection)
+
+    def passing_on(self) -> contextlib.AbstractContextManager[None]:
+        """Return the context in which a command on a guest makes a change for all machines."""
+        return shared_state.passing_on(self._home, self._connection)
 
     def close(self) -> None:
         """Close the database."""

@@ -15,6 +15,7 @@ from dpip.store.content_store import open_archives, open_blocks
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.rebuild import rebuild_catalog
+from dpip.store.shared_packages import copy_pages
 from dpip.store.sqlite import DAMAGED
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ class Stores(Databases):
     def __init__(self, home: Path) -> None:
         was_full = disk_reserve.release(home)
         super().__init__(home)
+        if self.home.is_guest:
+            copy_pages(self.home)
         archives = open_archives(home)
         self.blocks, remade = open_blocks(home, max_size=REINDEXED_AT_START)
         self._opened.callback(self.blocks.close)

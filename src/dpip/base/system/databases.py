@@ -7,11 +7,13 @@ damaged file is renamed, never deleted, and its readable rows are copied into a 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 import sqlite3
 import sys
 import tempfile
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,6 +26,9 @@ if TYPE_CHECKING:
 BUSY_SECONDS = 60.0
 MIN_FREE_BYTES = 2**17
 """Free disk space that SQLite needs to open a database."""
+_LOGS = ("-wal", "-journal")
+_HEADER, _LOG_HEADER = 100, 32
+"""Bytes. The first has a count of changes, the second a random number for each use of the log."""
 
 
 class FormatTooNew(Exception):
@@ -230,6 +235,56 @@ def _copy(table: str, source: sqlite3.Connection, into: sqlite3.Connection) -> N
                 into.execute(insert, row)
     finally:
         into.execute("COMMIT")
+
+
+def version_of(path: Path) -> str:
+    """Return a text that changes with a database that this process does not have open.
+
+    Raises OSError.
+    """
+    return repr([_glance(Path(f"{path}{suffix}")) for suffix in ("", *_LOGS)])
+
+
+@contextlib.contextmanager
+def copied(path: Path, scratch: Path) -> Iterator[sqlite3.Connection]:
+    """Yield a copy, below `scratch`, of a database that another machine may be writing.
+
+    SQLite never sees the original, so this takes no lock and writes nothing there. If the file and
+    the header of its log or journal were the same throughout, the copy is what a crash would have
+    left, and SQLite recovers it. Raises OSError and sqlite3.Error.
+    """
+
+    def headers() -> list[object]:
+        # A log may grow meanwhile: SQLite ignores a last transaction that is incomplete.
+        logs = [_glance(Path(f"{path}{suffix}")) for suffix in _LOGS]
+        return [*(log and log[0][:_LOG_HEADER] for log in logs), _glance(path)]
+
+    deadline = time.monotonic() + BUSY_SECONDS
+    while time.monotonic() < deadline:
+        with tempfile.TemporaryDirectory(dir=scratch, prefix="cache.") as folder:
+            before = headers()
+            for name in (path.name + suffix for suffix in ("", *_LOGS)):
+                with contextlib.suppress(FileNotFoundError):
+                    shutil.copyfile(path.with_name(name), Path(folder, name))
+            if headers() == before:
+                with contextlib.closing(sqlite3.connect(Path(folder, path.name))) as database:
+                    yield database
+                return
+        time.sleep(0.05)
+    raise TimeoutError(f"{path} changes all the time")
+
+
+def _glance(path: Path) -> tuple[bytes, int, int] | None:
+    """Return the header, size and time of a file; None if there is none."""
+    try:
+        # NFS asks its server when a file is opened, but may answer `stat` from memory.
+        with path.open("rb", buffering=0) as file:
+            about = os.fstat(file.fileno())
+            return file.read(_HEADER), about.st_size, about.st_mtime_ns
+    except OSError as error:
+        if error.errno in {errno.ENOENT, errno.ESTALE}:
+            return None
+        raise
 
 
 def replace_database(source: Path, target: Path) -> None:

@@ -33,6 +33,16 @@ def try_lock(path: Path) -> Callable[[], None]:
     return lock.release
 
 
+def is_held(path: Path) -> bool:
+    """Return whether somebody has locked a file with `try_lock`."""
+    try:
+        if path.exists():
+            try_lock(path)()
+    except OSError as error:
+        return isinstance(error, TimeoutError)
+    return False
+
+
 @contextlib.contextmanager
 def writing(path: Path) -> Iterator[None]:
     """Wait until no other process or thread writes a file. The holder may rename or delete it.

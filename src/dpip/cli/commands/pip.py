@@ -274,7 +274,7 @@ def environment_through_node(
     from dpip.client.project_indexes import extra_indexes, find_links
     from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
 
-    loaded = settings.load()
+    loaded = settings.load(for_node=True)
     own = as_activated(command[0], {**os.environ, **(variables or {})})
     try:
         connections = tool_settings(command, Path.cwd(), own)

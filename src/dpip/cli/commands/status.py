@@ -16,6 +16,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
 from dpip.client.ipc.process import read_record
+from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
@@ -37,7 +38,9 @@ def run(args: argparse.Namespace) -> int:
     is_needed = loaded.team and read_record(home) is None
     node = control.ensure_running(loaded) if is_needed else control.running(home)
     health = control.health_of(home, node)
-    facts = {"url": node.url, "pid": node.pid, "home": str(home), **health}
+    facts = {"url": node.url, "pid": node.pid, "home": str(Home(home).shared.root), **health}
+    if Home(home).is_guest:
+        facts["guest"] = {"keeper": Home(home).keeper(), "folder": str(home)}
     facts |= control.readiness(home, node.url)
     if warning := control.outdated_warning(node):
         message, _, hint = warning.rpartition(": ")
@@ -78,6 +81,10 @@ def _described(facts: dict[str, Any], loaded: settings.Settings) -> list[str]:
     for describe_transfers in command_table.status_of_transfers():
         lines += describe_transfers(facts, loaded)
     lines += [f"{key}: {facts[key]}" for key in ("url", "upstream", "home") if facts.get(key)]
+    if guest := facts.get("guest"):
+        lines.append(
+            "shared: {keeper} keeps the home; downloads here go to {folder}".format(**guest)
+        )
     name = f"{facts['name']}, " if facts.get("name", "dpip") != "dpip" else ""
     lines.append(f"node: {name}version {facts.get('version', 'unknown')}, process {facts['pid']}")
     return [line.rstrip() for line in lines]

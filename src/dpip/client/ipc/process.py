@@ -10,7 +10,6 @@ import contextlib
 import functools
 import json
 import os
-import stat
 import sys
 import time
 from dataclasses import asdict, dataclass, fields
@@ -19,8 +18,9 @@ from typing import TYPE_CHECKING
 
 from dpip import __version__
 from dpip.base.errors import AlreadyRunning, DiskFull, HomeNotWritable
-from dpip.base.system.files import is_private, is_read_only, open_shared, remove, replace, user_id
-from dpip.base.system.locks import try_lock
+from dpip.base.system.files import is_read_only, open_shared, remove, replace, user_id
+from dpip.base.system.locks import is_held, try_lock
+from dpip.base.system.machines import is_own_directory
 from dpip.base.system.processes import is_suspended, resume, start_time
 from dpip.client.ipc.code import code_digest, code_state
 from dpip.home import Home, prepare
@@ -56,9 +56,10 @@ class RunningNode:
 
 @contextlib.contextmanager
 def home_lock(home: Path) -> Iterator[None]:
-    """Lock a home for one node. Raises AlreadyRunning and HomeNotWritable."""
+    """Lock a home for one node. Raises AlreadyRunning, OnAnotherMachine and HomeNotWritable."""
     try:
         prepare(home)
+        Home(home).claim_databases()
         try:
             release = try_lock(Home(home).node_lock)
         except TimeoutError:
@@ -78,13 +79,7 @@ def home_lock(home: Path) -> Iterator[None]:
 
 def is_locked(home: Path) -> bool:
     """Return whether a node has locked a home, even one that this process cannot see."""
-    path = Home(home).node_lock
-    try:
-        if path.exists():
-            try_lock(path)()
-    except OSError as error:
-        return isinstance(error, TimeoutError)
-    return False
+    return is_held(Home(home).node_lock)
 
 
 @contextlib.contextmanager
@@ -162,15 +157,6 @@ def temporary_home(home: Path) -> Path:
         folder = os.environ.get("XDG_RUNTIME_DIR") or "/dev/shm"
     name = hashlib.sha256(os.fsencode(home.resolve())).hexdigest()[:16]
     return Path(folder) / f"dpip-{user_id()}-{name}"
-
-
-def is_own_directory(folder: Path) -> bool:
-    """Return whether a directory exists that only this user can access."""
-    try:
-        found = folder.lstat()
-    except OSError:
-        return False
-    return stat.S_ISDIR(found.st_mode) and found.st_uid == user_id() and is_private(folder)
 
 
 @functools.cache

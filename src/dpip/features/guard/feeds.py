@@ -31,7 +31,7 @@ from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.databases import replace_database
 from dpip.features.guard.advisories import NoOsvData, copy_of
 from dpip.features.guard.osv import decode_advisory
-from dpip.home import prepare
+from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -78,7 +78,9 @@ def local_place(home: Path, feed: str) -> Path | None:
     """Return the path of a feed, None for a URL. Relative paths start at the home."""
     if feed.startswith(("http://", "https://")):
         return None
-    return local_path(feed) if feed.startswith("file:") else home / Path(feed).expanduser()
+    if feed.startswith("file:"):
+        return local_path(feed)
+    return Home(home).shared.root / Path(feed).expanduser()
 
 
 def update(home: Path, feed: str, transport: Transport, *, force: bool = False) -> FeedState:

@@ -24,6 +24,7 @@ from dpip.features.prefetch.fetch import PrefetchResult, prefetch
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons
 from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
 from dpip.features.prefetch.trial_install import Trial, try_install
+from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
@@ -82,6 +83,11 @@ def run(args: argparse.Namespace) -> int:
         raise UsageError(
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
+        )
+    if (home := Home(loaded.home)).is_guest and not (args.check or args.dry_run):
+        sys.stderr.write(
+            f"warning: {home.keeper()} keeps this home, so what is fetched here is temporary, and"
+            " for this machine only; for all machines, run this there\n"
         )
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
     if args.dry_run:

@@ -90,6 +90,7 @@ class PrivateService(Service):
             await self._core.pages.of_source(PRIVATE).refresh(name)
 
     def _upload_server(self, _: View) -> Endpoint:
+        self._core.stored.home.require_keeper("an upload")
         scratch, limit = self._core.stored.contents.files.scratch, self._core.settings.max_file_size
         return UploadServer(self.packages, self.uploads, scratch, max_file_size=limit).answer
 

@@ -209,7 +209,7 @@ def _optional_node(
     # A node that is running may have been started with settings that are in no file, such as
     # `--index-url`. So it is not passed over in silence either.
     is_needed = _has_rules(loaded) or (for_store and read_record(loaded.home) is not None)
-    may_have_packages = for_store and Home(loaded.home).catalog.is_file()
+    may_have_packages = for_store and Home(loaded.home).shared.catalog.is_file()
     if not (is_needed or may_have_packages):
         return None
     from dpip.client.own_proxy import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
@@ -257,8 +257,10 @@ def watched_files() -> list[str]:
     home = settings.load().home
     pip_files = pip_config.configuration(None, os.environ)
     names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, Home.state]
-    names += [Home.catalog, Path(f"{Home.catalog}-wal")]
-    return [*(str(home / name) for name in names), *map(str, pip_files)]
+    names += [Home.catalog, Path(f"{Home.catalog}-wal"), Home.changes]
+    # A guest of a shared home has its own files, and depends on the keeper's too.
+    roots = dict.fromkeys((home, Home(home).shared.root))
+    return [*(str(root / name) for root in roots for name in names), *map(str, pip_files)]
 
 
 def local_files(find_links: tuple[str, ...]) -> list[str] | None:

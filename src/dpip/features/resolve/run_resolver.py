@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import time
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from dpip.base.cache_directory import FILE_NAME, default_directory
 from dpip.base.http.errors import HttpFailure
+from dpip.base.system import machines
 from dpip.client.target_environment import target_version
 from dpip.resolver import ResolveCache, Resolver
 
@@ -39,6 +40,18 @@ def default_python(*, universal: bool = False) -> str | None:
 def cache_directory(options: ResolveOptions) -> Path:
     """Return the directory of the resolver's cache."""
     return Path(options.cache_dir or default_directory()).expanduser()
+
+
+def _database_in(directory: Path) -> Path | None:
+    """Return the file of the resolver's cache: a local one if another machine has that."""
+    # The cache reports a directory that cannot be written.
+    with suppress(OSError):
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if machines.other_keeper(directory) is None:
+        return directory / FILE_NAME
+    with suppress(OSError):
+        return machines.make_local_folder(directory) / FILE_NAME
+    return None
 
 
 @contextmanager
@@ -71,7 +84,9 @@ def open_resolver(
             links = [each for each in config.find_links if each.startswith(("http:", "https:"))]
             proxy.set_locked(_locked_hashes(given, earlier), links)
             config = replace(config, connection=proxy.connection)
-        cache = ResolveCache(None if options.no_cache else directory / FILE_NAME, warn=options.warn)
+        cache = ResolveCache(
+            None if options.no_cache else _database_in(directory), warn=options.warn
+        )
         try:
             yield stack.enter_context(closing(Resolver(config, cache, directory, began, progress)))
         except HttpFailure as error:

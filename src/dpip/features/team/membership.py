@@ -145,6 +145,10 @@ class Membership:
         if not asking.done():
             self._is_silent, self._asked_at = True, time.time()
 
+    async def reload(self) -> None:
+        """Notice rules that were stored from elsewhere, and are in force."""
+        self._stored_rules = await asyncio.to_thread(self._teams.kept)
+
     async def follow(self) -> None:
         """Keep the rules current, until this is cancelled."""
         news = None

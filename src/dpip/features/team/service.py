@@ -112,6 +112,18 @@ class TeamService(Service, Explainer):
         core.defaults.public_hosts = PublicHosts([*core.settings.public_hosts, *of_team])
         await core.changes.reload_rules()
 
+    async def reload(self) -> None:
+        """Apply the rules that another machine of a shared home has got from the team."""
+        settings = self._core.settings
+        if not self._core.stored.home.is_guest:
+            return
+        # They may be those of a team that the home has left since.
+        key = Invitation.parse(settings.team).key if settings.team else ""
+        await asyncio.to_thread(Teams(self._core.stored.state).choose, key)
+        await self._apply_rules()
+        if self.membership is not None:
+            await self.membership.reload()
+
     def start(self, url: str) -> None:
         """Start the background tasks."""
         supervisor = self._core.supervisor

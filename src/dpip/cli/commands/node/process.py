@@ -67,7 +67,7 @@ def run(args: argparse.Namespace) -> int:
     if args.action == "stop":  # also if the settings are invalid
         return _stop(settings.find_home(), args.json)
     flags = settings_in(args)
-    config = settings.load(flags)
+    config = settings.load(flags, for_node=args.action in {"run", "start"})
     if args.action == "run":
         from dpip.compose import build  # noqa: PLC0415 - slow
         from dpip.node.admin.settings import Launch  # noqa: PLC0415 - slow

@@ -1,0 +1,76 @@
+"""The packages of a home that several machines share, as a guest sees them (decision 47).
+
+Archives never change, so a guest reads them where they are. What it downloads stays in its local
+folder. It needs the keeper's pages too, and copies their database when its node starts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import sqlite3
+from typing import TYPE_CHECKING
+
+from dpip.base.system.databases import copied, version_of
+from dpip.ipfs.archive import LocalArchives
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from dpip.home import Home
+    from dpip.ipfs.archive import StoredArchive
+
+log = logging.getLogger(__name__)
+
+
+class GuestArchives(LocalArchives):
+    """Also finds the keeper's archives. It lists and deletes only its own, so only those count."""
+
+    def __init__(self, home: Home) -> None:
+        super().__init__(home.archives)
+        self._of_keeper = LocalArchives(home.shared.archives)
+
+    def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
+        """Return an archive of this machine, else one of the keeper."""
+        return super().find(sha256, filename) or self._of_keeper.find(sha256, filename)
+
+
+def has_newer_pages(home: Home) -> bool:
+    """Return whether the keeper's databases have changed since a guest copied them."""
+    with contextlib.suppress(OSError):
+        return not home.catalog.exists() or home.catalog_version.read_text() != _version(home)
+    return True
+
+
+def copy_pages(home: Home) -> None:
+    """Replace a guest's catalog and malware feeds by the keeper's, if those have changed."""
+    if not has_newer_pages(home):
+        return
+    try:
+        version = _version(home)
+        if home.shared.upstream_login_mark.exists():
+            home.archives.mkdir(exist_ok=True)
+            home.upstream_login_mark.touch()
+        for path in _databases(home):
+            target = home.root / path.relative_to(home.shared.root)
+            target.parent.mkdir(exist_ok=True)
+            # Through SQLite, because a command on this machine may have the target open.
+            with (
+                copied(path, home.root) as source,
+                contextlib.closing(sqlite3.connect(target)) as database,
+            ):
+                source.backup(database)
+        home.catalog_version.write_text(version)
+    except (OSError, sqlite3.Error) as error:
+        # With a network, the node works without them.
+        log.warning("cannot copy the stored pages of %s: %s", home.shared.root, error)
+
+
+def _databases(home: Home) -> list[Path]:
+    shared = home.shared
+    found = [*sorted(shared.guard.glob(shared.advisories("*").name)), shared.catalog]
+    return [path for path in found if path.exists()]
+
+
+def _version(home: Home) -> str:
+    return " ".join(map(version_of, _databases(home)))

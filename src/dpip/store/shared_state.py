@@ -1,0 +1,181 @@
+"""The rules of a home that several machines share (decision 47).
+
+Only the home's keeper opens `state.db`. A guest has a database of its own, into which it copies the
+keeper's rows. What a guest changes, it also writes to a file in the folder `changes`. The keeper
+moves such files into its database, and until then each guest applies them to its copy. So a change
+holds everywhere even while the keeper is off, no file has two writers, and nothing needs a lock
+that reaches other machines.
+
+A guest reads the files before the database, and the keeper deletes them after its commit. So no
+change is missed, but one may be applied twice, which does no harm.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sqlite3
+import time
+from typing import TYPE_CHECKING, Any
+
+from dpip.base import output
+from dpip.base.cache_directory import state
+from dpip.base.system.databases import columns, copied, version_of
+from dpip.base.system.locks import writing
+from dpip.home import Home, disk_errors
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+_PASSED_ON = ("rulings", "routes")
+"""The tables that a guest may change. Their rows need nothing else, and have keys."""
+_OF_EACH_NODE = ("teams", "own_rules")
+"""The tables that each node writes for itself."""
+_Row = tuple[Any, ...]
+_Change = dict[str, tuple[list[_Row], list[_Row]]]
+"""By table: the rows that were removed, and those that were added."""
+
+
+def rules_version(home: Home) -> str:
+    """Return a text that changes whenever any machine changes the rules. Raises OSError."""
+    waiting = [path.name for path in _waiting(home)]
+    # The keeper must not open the file: closing it would release SQLite's locks.
+    of_database = version_of(home.shared.state) if home.is_guest else state(str(home.state))
+    return f"{of_database} {waiting}"
+
+
+def take_in(home: Home, database: sqlite3.Connection) -> None:
+    """Move the changes of guests into the keeper's database. Raises OSError and sqlite3.Error."""
+    if not _waiting(home):
+        return
+    with database:
+        database.execute("BEGIN IMMEDIATE")
+        changes = _read(home)
+        for change in changes.values():
+            _apply(change, database)
+    for path in changes:
+        path.unlink(missing_ok=True)
+
+
+def copy_in(home: Home, database: sqlite3.Connection) -> None:
+    """Bring a guest's database up to date. Raises OSError and sqlite3.Error."""
+    with writing(home.changes_lock):
+        version = rules_version(home)
+        if home.state_version.exists() and home.state_version.read_text() == version:
+            return
+        changes = _read(home)
+        with _keepers_database(home) as source, database:
+            database.execute("BEGIN IMMEDIATE")
+            if source is not None:
+                _copy_rows(source, database)
+            for change in changes.values():
+                _apply(change, database)
+        home.state_version.write_text(version)
+
+
+@contextlib.contextmanager
+def passing_on(home: Home, database: sqlite3.Connection) -> Iterator[None]:
+    """Tell all machines what the block changes in a guest's database.
+
+    Raises OnAnotherMachine if only the keeper can make that change, and errors of the disk.
+    """
+    import msgspec  # noqa: PLC0415 - slow, rarely needed
+
+    with disk_errors(home.changes), writing(home.changes_lock):
+        before = _rows(database)
+        # If the change is not passed on, the next copy undoes it.
+        home.state_version.unlink(missing_ok=True)
+        yield
+        change: _Change = {
+            table: (list(before[table] - rows), list(rows - before[table]))
+            for table, rows in _rows(database).items()
+            if rows != before[table]
+        }
+        if change.keys() - _PASSED_ON:
+            home.require_keeper("this change")
+        if change:
+            home.changes.mkdir(mode=0o700, exist_ok=True)
+            # After all that are waiting, even if the clocks of the machines differ.
+            times = [int(path.name.partition("-")[0]) + 1 for path in _waiting(home)]
+            name = f"{max([time.time_ns(), *times]):020}-{os.urandom(8).hex()}.change"
+            output.write(home.changes / name, msgspec.msgpack.encode(change), private=True)
+
+
+def _waiting(home: Home) -> list[Path]:
+    """Return the files of changes that the keeper has not taken in, the oldest first."""
+    return sorted(home.changes.glob("[0-9]*.change")) if home.changes.is_dir() else []
+
+
+def _read(home: Home) -> dict[Path, _Change]:
+    import msgspec  # noqa: PLC0415 - slow, rarely needed
+
+    changes = {}
+    for path in _waiting(home):
+        try:
+            changes[path] = msgspec.msgpack.decode(path.read_bytes(), type=_Change)
+        except msgspec.DecodeError as error:
+            raise sqlite3.DatabaseError(f"{path} is damaged: {error}") from None
+        except OSError:
+            # If it is gone, the keeper has just taken it in. NFS has several errors for that.
+            if path in _waiting(home):
+                raise
+    return changes
+
+
+def _apply(change: _Change, database: sqlite3.Connection) -> None:
+    for table in _PASSED_ON:
+        removed, added = change.get(table, ([], []))
+        names = columns(database, table)
+        condition = " AND ".join(f"{name} IS ?" for name in names)
+        database.executemany(f"DELETE FROM {table} WHERE {condition}", removed)
+        database.executemany(f"REPLACE INTO {table} VALUES ({_marks(names)})", added)
+
+
+@contextlib.contextmanager
+def _keepers_database(home: Home) -> Iterator[sqlite3.Connection | None]:
+    """Yield a copy of the keeper's `state.db`; None if it has not made one yet."""
+    shared = home.shared
+    if not shared.has_state():
+        yield None
+    elif not shared.state.exists() or shared.recovery_mark.exists():
+        raise sqlite3.DatabaseError(f"{shared.state} is lost")
+    else:
+        with copied(shared.state, home.root) as source:
+            yield source
+
+
+def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
+    for table in _shared_tables(database):
+        names = columns(database, table)
+        # A running node notices new rulings by the growth of their log.
+        if table != "rulings":
+            database.execute(f"DELETE FROM {table}")
+        rows = source.execute(f"SELECT {','.join(names)} FROM {table}")
+        database.executemany(f"INSERT OR IGNORE INTO {table} VALUES ({_marks(names)})", rows)
+    # The guest may not reach the team's node, or it may have newer rules from there.
+    names = columns(database, "teams")
+    for row in source.execute(f"SELECT {','.join(names)} FROM teams").fetchall():
+        team = dict(zip(names, row, strict=True))
+        query = "SELECT serial, is_joined FROM teams WHERE key=:key"
+        # Which team counts is up to the node here, by its settings.
+        serial, team["is_joined"] = database.execute(query, team).fetchone() or (
+            0,
+            team["is_joined"],
+        )
+        if team["serial"] >= serial:
+            database.execute(f"REPLACE INTO teams VALUES ({_marks(names)})", [*team.values()])
+
+
+def _shared_tables(database: sqlite3.Connection) -> list[str]:
+    tables = database.execute("SELECT name FROM sqlite_master WHERE type='table'").fetchall()
+    return [name for (name,) in tables if name not in _OF_EACH_NODE]
+
+
+def _rows(database: sqlite3.Connection) -> dict[str, set[_Row]]:
+    tables = _shared_tables(database)
+    return {table: set(database.execute(f"SELECT * FROM {table}")) for table in tables}
+
+
+def _marks(names: list[str]) -> str:
+    return ",".join("?" * len(names))

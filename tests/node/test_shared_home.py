@@ -1,0 +1,130 @@
+"""Machines that have one home folder, and use it at the same time."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from tests.features.peers.transfer.lab import is_supported
+from tests.machines import Network
+from tests.node.nodes import node
+from tests.programs import absent, require
+from tests.simple.fixture_index import wheel
+from tests.store.test_shared_state import guest_of
+from tests.waiting import until
+
+from dpip import settings
+from dpip.client import control
+from dpip.home import Home
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+
+OPEN_DATABASES = r"ls -l /proc/[0-9]*/fd 2>&1 | grep -E '\.(db|sqlite3?)$' || true"
+ASK = """python3 -c '
+import urllib.error, urllib.request
+try:
+    print(urllib.request.urlopen("http://127.0.0.1:4747/simple/{}/").read())
+except urllib.error.HTTPError as error:
+    print(error.code, error.read())
+'"""
+
+
+@pytest.fixture
+def network(tmp_path: Path) -> Iterator[Network]:
+    if not is_supported():
+        absent("network namespaces", "they need root, and .ci/peers/iproute2")
+    programs = {"dpip": Path(sys.executable).with_name("dpip"), "python3": Path(sys.executable)}
+    with Network(tmp_path, programs | {"pip": require("pip")}).connected() as network:
+        for name in ("lamp", "desk", "sofa"):
+            network.index.add(name, wheel(name, "1.0"))
+        yield network
+
+
+def files(folder: Path) -> dict[Path, int]:
+    return {path: path.stat().st_mtime_ns for path in folder.rglob("*") if path.is_file()}
+
+
+@pytest.mark.full
+def test_a_home_goes_to_the_next_machine_with_all_that_it_has(network: Network) -> None:
+    first = network.machine("first")
+    second = network.machine("second", has_index=False, home_of=first)
+    first.run("dpip download -d $TMPDIR lamp; dpip block desk --why wobbles")
+    assert "which first has" in second.run("dpip node backup ~/backup.tar", fails=True)
+    assert "only its node may" in second.run("dpip node run --host 0.0.0.0", fails=True)
+    pid = json.loads(first.run("dpip status --json"))["pid"]
+    first.run(f"kill -KILL {pid}")
+    until(lambda: first.run(f"test -e /proc/{pid} || echo gone"))
+    assert "wobbles" in second.run("dpip node backup ~/backup.tar; dpip rules")
+    assert "shared:" not in second.run("dpip download -d $TMPDIR lamp; dpip status")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has guests")
+def test_a_second_job_on_a_machine_does_without_the_port_of_setup(tmp_path: Path) -> None:
+    home = Home(tmp_path / "home")
+    with node(home.root, "--offline") as first:
+        port = urlsplit(first.url).port
+        home.setup_record.write_text(json.dumps({"port": port}))
+        home.config.write_text(f"port = {port}\noffline = true\n")
+        guest = guest_of(home.root, "guest")
+        with control.using(guest, stop_node=True):
+            second = control.ensure_running(settings.saved(guest))
+            assert urlsplit(second.url).port != port
+
+
+@pytest.mark.full
+def test_machines_start_together_and_follow_each_others_rules(network: Network) -> None:
+    one = network.machine("one")
+    two = network.machine("two", home_of=one)
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda each: each.run("dpip download -d $TMPDIR lamp"), (one, two)))
+    keeper, guest = (two, one) if "shared: two keeps" in one.run("dpip status") else (one, two)
+    assert str(keeper.home / ".local") in keeper.run(OPEN_DATABASES)
+    assert str(keeper.home / ".local") not in guest.run(OPEN_DATABASES)
+
+    # A plain tool asks the running node, and no command tells that of the change.
+    for here, there, name in ((guest, keeper, "lamp"), (keeper, guest, "desk")):
+        assert f"{name}-1.0" in there.run(ASK.format(name))
+        here.run(f"dpip block {name} --why wobbles")
+        assert f"{name}-1.0-py3" not in there.run(ASK.format(name))
+    guest.run("dpip block --undo desk")
+    keeper.run("dpip download -d $TMPDIR desk")
+
+    server = network.machine("packages")
+    server.run("""
+        dpip config set host 0.0.0.0; dpip config set allowed_hosts packages.example
+        dpip block sofa --why sags; dpip node start
+    """)
+    invitation = server.run("dpip invite 2> /dev/null").strip()
+    guest.run(f"dpip join {invitation}")
+    assert "sags" in keeper.run("dpip download -d $TMPDIR sofa", fails=True)
+    assert "desk-1.0" in keeper.run("pip download -d $TMPDIR desk")
+    away = network.machine("away", has_index=False, home_of=one)
+    away.plug(connected=False)
+    assert "sags" in away.run("dpip download -d $TMPDIR sofa", fails=True)
+    keeper.run("dpip leave")
+    guest.run("dpip download -d $TMPDIR sofa")
+
+
+@pytest.mark.full
+def test_a_job_gets_what_is_stored_and_writes_nothing(network: Network) -> None:
+    login = network.machine("login")
+    job = network.machine("compute", has_index=False, home_of=login)
+    job.environ["SLURM_JOB_ID"] = "1"
+    upload = wheel("acme", "1.0")
+    (login.home / "dist").mkdir()
+    (login.home / "dist" / upload.filename).write_bytes(upload.content)
+    login.run("dpip resolve lamp; dpip download -d $TMPDIR lamp; dpip private import dist")
+    login.run("dpip node stop")
+    home = login.home / ".local/share/dpip"
+    before = files(home)
+    job.run("dpip download -d $TMPDIR lamp acme; dpip resolve lamp")
+    assert files(home) == before != {}
+    assert list(Path(job.environ["TMPDIR"]).glob("dpip-*/resolve-*.sqlite"))
+
+    login.run("dpip download -d $TMPDIR desk")
+    job.run("dpip download -d $TMPDIR desk")

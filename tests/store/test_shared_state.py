@@ -1,0 +1,123 @@
+"""Rules and databases between the keeper of a shared home and its guests."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+import sys
+import threading
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from dpip.base.errors import OnAnotherMachine
+from dpip.base.system.databases import copied
+from dpip.client import changes
+from dpip.features.team.stored_rules import Teams
+from dpip.home import Home
+from dpip.store.databases import Databases
+from dpip.store.owner_files import OwnerFiles
+from dpip.store.state import StateLost
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has guests")
+
+
+@pytest.fixture
+def keeper(tmp_path: Path) -> Path:
+    Databases(tmp_path / "home").close()
+    return tmp_path / "home"
+
+
+def guest_of(keeper: Path, name: str) -> Path:
+    local = Home(keeper.with_name(name))
+    local.root.mkdir()
+    local.shared_link.symlink_to(keeper)
+    local.changes.mkdir(exist_ok=True)
+    return local.root
+
+
+def routes(home: Path) -> dict[str, str]:
+    with Databases(home) as databases:
+        return databases.state.routing_table()
+
+
+def test_a_change_holds_on_other_guests_before_the_keeper_has_seen_it(keeper: Path) -> None:
+    one, two = guest_of(keeper, "one"), guest_of(keeper, "two")
+    changes.change(keeper, changes.set_route, pattern="old", source="private")
+    before = Home(keeper).state.read_bytes()
+    changes.change(one, changes.set_route, pattern="acme-*", source="private")
+    changes.change(two, changes.remove_route, pattern="old")
+    assert routes(one) == routes(two) == {"acme-*": "private"}
+    assert Home(keeper).state.read_bytes() == before
+
+    assert routes(keeper) == {"acme-*": "private"}
+    assert not list(Home(keeper).changes.iterdir())
+    changes.change(keeper, changes.remove_route, pattern="acme-*")
+    assert routes(one) == routes(two) == {}
+
+
+def test_a_change_that_needs_the_keeper_is_refused_and_undone(keeper: Path) -> None:
+    def remove_peer(databases: Databases) -> None:
+        databases.state.write("INSERT INTO blocked_nodes VALUES ('one')")
+
+    guest = guest_of(keeper, "guest")
+    with pytest.raises(OnAnotherMachine):
+        changes.change(guest, remove_peer)
+    with Databases(guest) as databases:
+        assert not databases.state.read("SELECT * FROM blocked_nodes")
+
+
+def test_a_guest_has_the_newest_rules_of_the_team(keeper: Path) -> None:
+    def keep(home: Path, serial: int) -> None:
+        with Databases(home) as databases:
+            Teams(databases.state).keep("key", serial, {f"name{serial}": "team"}, b"{}", 0.0)
+
+    guest = guest_of(keeper, "guest")
+    keep(keeper, 1)
+    assert routes(guest) == {"name1": "team"}
+    keep(guest, 3)
+    keep(keeper, 2)
+    assert routes(guest) == {"name3": "team"}
+
+
+def test_a_guest_may_lose_its_copy_but_does_not_run_without_the_original(keeper: Path) -> None:
+    guest = guest_of(keeper, "guest")
+    changes.change(keeper, changes.set_route, pattern="acme", source="private")
+    routes(guest)
+    Home(guest).state.unlink()
+    assert routes(guest) == {"acme": "private"}
+    Home(keeper).state.unlink()
+    with pytest.raises(StateLost):
+        routes(guest)
+
+
+def test_files_for_the_owner_alone_are_so_on_a_guest(keeper: Path) -> None:
+    marks = OwnerFiles(guest_of(keeper, "guest"))
+    OwnerFiles(keeper).add("a" * 64)
+    assert "a" * 64 in marks
+
+
+@pytest.mark.parametrize("mode", ["WAL", "DELETE"])
+def test_a_commit_during_a_copy_does_not_tear_it(
+    tmp_path: Path, mode: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, copy_file, is_first = tmp_path / "numbers.db", shutil.copyfile, threading.Lock()
+    with closing(sqlite3.connect(path, isolation_level=None)) as writer:
+        writer.execute(f"PRAGMA journal_mode={mode}")
+        writer.execute("CREATE TABLE numbers (number, filling)")
+        writer.executemany("INSERT INTO numbers VALUES (1,?)", [(bytes(3000),)] * 10)
+        writer.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+
+        def interrupted(source: Path, target: Path) -> None:
+            if not is_first.acquire(blocking=False):
+                copy_file(source, target)
+                return
+            half = source.read_bytes()[: 6 * 4096]
+            writer.execute("UPDATE numbers SET number=2")
+            writer.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+            target.write_bytes(half + source.read_bytes()[len(half) :])
+
+        monkeypatch.setattr(shutil, "copyfile", interrupted)
+        with copied(path, tmp_path) as copy:
+            assert copy.execute("SELECT DISTINCT number FROM numbers").fetchall() == [(2,)]
