@@ -14,6 +14,7 @@ from tests.programs import ROOT, require
 pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
 
 DPIP = Path(sys.executable).with_name("dpip")
+CLUSTER = GUIDES / "cluster.md"
 ORDER = (
     TUTORIALS / "laptop.md",
     GUIDES / "team.md",
@@ -29,10 +30,17 @@ ORDER = (
 def test_the_tutorials_run_one_after_another_on_the_same_homes(tmp_path: Path) -> None:
     guides = [page for page in GUIDES.glob("*.md") if "## Tutorial" in page.read_text("utf-8")]
     # Installing needs the real index: see tests/release/test_wheels.py.
-    assert {*TUTORIALS.glob("*.md"), *guides} == {TUTORIALS / "install.md", *ORDER}
+    assert {*TUTORIALS.glob("*.md"), *guides} == {TUTORIALS / "install.md", CLUSTER, *ORDER}
     done = follow(ORDER, tmp_path, DPIP, require("uv"))
     assert done.returncode == 0, done.stdout
     assert "Left http://packages.example:4747" in done.stdout
+
+
+@pytest.mark.full
+def test_a_job_without_internet_gets_torch(tmp_path: Path) -> None:
+    done = follow([CLUSTER], tmp_path, DPIP, require("uv"))
+    assert done.returncode == 0, done.stdout
+    assert done.stdout.count("torch 2.9 works") == 2
 
 
 @pytest.mark.parametrize(

@@ -22,6 +22,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests import programs
+from tests.docs.slurm import login_node
 from tests.machines import Machine, Network
 from tests.simple.fixture_index import wheel
 
@@ -36,7 +37,13 @@ mkdir /media/usb
 "$@"
 """
 DONE = "-- the step has ended --\n"
-MACHINES = {"the server": "packages", "the closed": "closed", "Bob": "bob", "Carol": "carol"}
+MACHINES = {
+    "the server": "packages",
+    "the closed": "closed",
+    "Bob": "bob",
+    "Carol": "carol",
+    "the login": "login",
+}
 """Machines by the words that choose them. All others are the laptop of the reader, Alice."""
 WITH_INDEX = {"alice", "packages"}
 
@@ -105,6 +112,8 @@ class Reader:
 
     def _machine(self, title: str) -> Machine:
         name = next((name for words, name in MACHINES.items() if words in title), "alice")
+        if name == "login" and name not in self._machines:
+            self._machines[name] = login_node(self._network)
         if name not in self._machines:
             self._machines[name] = self._network.machine(name, has_index=name in WITH_INDEX)
         return self._machines[name]
@@ -117,6 +126,8 @@ def main(folder: Path, dpip: Path, uv: Path, *pages: Path) -> None:
         network.index.add("flask", wheel("flask", "3.0", requires=["click"]))
         network.index.add("click", wheel("click", "8.0"))
         network.index.add("rich", wheel("rich", "14.0"))
+        network.index.add("torch", wheel("torch", "2.9", requires=["filelock"]))
+        network.index.add("filelock", wheel("filelock", "3.0"))
         reader = Reader(network)
         parts = [tutorial_of(page).partition("\n### Clean up\n") for page in pages]
         for text in (*(steps for steps, _, _ in parts), *(rest for _, _, rest in parts)):
