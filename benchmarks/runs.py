@@ -22,7 +22,7 @@ from benchmarks.solver import PEERS
 
 from dpip.base.http.pip_config import pip_indexes
 from dpip.client.certificates import certificate_for, trusted
-from dpip.client.setup import uv_values
+from dpip.client.setup import uv_values, uv_variables
 from dpip.settings import load
 
 if TYPE_CHECKING:
@@ -122,9 +122,10 @@ class Bench:
                 environ["UV_PROJECT_ENVIRONMENT"] = environ["VIRTUAL_ENV"]
                 shutil.copytree(self._locked(requirements), empty, dirs_exist_ok=True)
             if tool == "uv sync after setup" and node:
-                settings = uv_values(node.url, "project", {}).items()
-                Path(empty, "uv.toml").write_text("".join(f"{k} = {v}\n" for k, v in settings))
+                indexes = uv_values(node.url, "user", {})["index"]
+                Path(empty, "uv.toml").write_text(f"index = {indexes}\n")
                 environ["UV_CONFIG_FILE"] = str(Path(empty, "uv.toml"))
+                environ |= uv_variables(node.url, {})
             before, started = node.processor() if node else 0, time.perf_counter()
             with Path(empty, "log").open("wb") as log:
                 process = subprocess.Popen(words, stdout=log, stderr=log, env=environ, cwd=empty)

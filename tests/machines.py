@@ -117,6 +117,7 @@ class Network:
             **dict.fromkeys(("NO_PROXY", "no_proxy"), "127.0.0.1,localhost,.example"),
             "HOME": str(home), "PATH": f"{self._folder / 'bin'}:{os.defpath}:/usr/sbin:/sbin",
             "PIP_NO_CACHE_DIR": "1", "PIP_DISABLE_PIP_VERSION_CHECK": "1", "UV_NO_CACHE": "1",
+            "BASH_ENV": str(home / ".bashrc"),  # each command runs as in a new terminal
         }  # fmt: skip
         return Machine(self._behind(pid) if behind_nat else pid, address, home, home, environ)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -30,6 +31,7 @@ version = "0"
 requires-python = ">=3.11"
 dependencies = ["demo"]
 """
+DPIP = (sys.executable, "-m", "dpip")
 PIP = "[global]\ntimeout = 9\nindex-url = {url}\n"
 
 
@@ -56,7 +58,7 @@ def user(tmp_path: Path, index: PublicIndex, monkeypatch: pytest.MonkeyPatch) ->
         "PIP_NO_CACHE_DIR": "1", "PIP_RETRIES": "0", "UV_NO_CACHE": "1", "UV_HTTP_RETRIES": "0",
     }.items():  # fmt: skip
         monkeypatch.setenv(name, value)
-    for name in ("PIP_CONFIG_FILE", "XDG_CONFIG_HOME", "VIRTUAL_ENV"):
+    for name in ("PIP_CONFIG_FILE", "XDG_CONFIG_HOME", "VIRTUAL_ENV", "SHELL", "ZDOTDIR"):
         monkeypatch.delenv(name, raising=False)
     (tmp_path / "user" / "project").mkdir(parents=True)
     monkeypatch.chdir(tmp_path / "user" / "project")
@@ -71,6 +73,11 @@ def files(folder: Path) -> dict[str, str]:
 
 def run(*words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(words, capture_output=True, text=True, check=False, timeout=300)
+
+
+def in_new_shell(*words: str) -> subprocess.CompletedProcess[str]:
+    """Run a command with the variables that a login gives it."""
+    return run("sh", "-c", '. ~/.profile; exec "$@"', "sh", *words)
 
 
 def pip(*words: str) -> subprocess.CompletedProcess[str]:
@@ -114,10 +121,10 @@ def test_plain_pip_and_uv_use_the_node_until_it_is_undone(user: Path, index: Pub
     Path("pyproject.toml").write_text(PROJECT)
     index.stop()
     assert pip("download", "--dest", "again", "demo").returncode == 0
-    locked = run("uv", "lock")
+    locked = in_new_shell("uv", "lock")
     assert locked.returncode == 0, locked.stderr
     assert "127.0.0.1" not in Path("uv.lock").read_text()
-    synced = run("uv", "pip", "install", "--target", "there", "demo")
+    synced = in_new_shell("uv", "pip", "install", "--target", "there", "demo")
     assert synced.returncode == 0, synced.stderr
 
     # An edit in between stays.
@@ -138,13 +145,18 @@ def test_uv_in_a_home_with_private_packages(
     Path("pyproject.toml").write_text(PROJECT)
     Path("private.in").write_text("acme")
     for number, uv in enumerate((("uv",), (sys.executable, "-m", "dpip", "run", "uv"))):
-        installed = run(*uv, "pip", "install", "--target", str(number), "acme", "demo")
+        installed = in_new_shell(*uv, "pip", "install", "--target", str(number), "acme", "demo")
         assert "+ acme==1.0" in installed.stderr
-        assert run(*uv, "lock", "--upgrade").returncode == 0
+        assert in_new_shell(*uv, "lock", "--upgrade").returncode == 0
         assert "127.0.0.1" not in Path("uv.lock").read_text()
-        assert "acme was not found" in run("uv", "add", "--offline", "--no-sync", "acme").stderr
-        assert "403" in run(*uv, "add", "acme").stderr
-        assert "403" in run(*uv, "pip", "compile", "private.in", "-o", "pylock.toml").stderr
+        assert (
+            "acme was not found"
+            in in_new_shell("uv", "add", "--offline", "--no-sync", "acme").stderr
+        )
+        assert "403" in in_new_shell(*uv, "add", "acme").stderr
+        assert (
+            "403" in in_new_shell(*uv, "pip", "compile", "private.in", "-o", "pylock.toml").stderr
+        )
     assert index.count("/simple/acme") == 0
 
 
@@ -176,7 +188,9 @@ def test_a_project_is_set_up_without_a_change_that_git_sees(user: Path) -> None:
     run("git", "init", "-q")
     venv.create(".venv", with_pip=True)
     before = run("git", "status", "--porcelain").stdout
-    done = dpip("setup", "--project")
+    assert "run `dpip setup --project --uv file`" in dpip("setup", "--project").stdout
+    assert not Path("uv.toml").exists()
+    done = dpip("setup", "--project", "--uv", "file")
     assert done.returncode == 0, done.stderr
     assert "pip.conf" in done.stdout
     assert "uv.toml" in done.stdout
@@ -186,7 +200,7 @@ def test_a_project_is_set_up_without_a_change_that_git_sees(user: Path) -> None:
     assert not Path("uv.toml").exists()
     assert not Path(".venv/pip.conf").exists()
     Path("uv.toml").write_text("offline = false\n")
-    assert "not set up: uv" in dpip("setup", "--project").stdout
+    assert "has settings for uv" in dpip("setup", "--project", "--uv", "file").stdout
 
 
 def test_plain_uv_gets_a_listed_index_from_the_node(user: Path) -> None:
@@ -200,14 +214,14 @@ def test_plain_uv_gets_a_listed_index_from_the_node(user: Path) -> None:
         assert second.url not in {index.url for index in named}
         install = ("uv", "pip", "install", "--no-cache", "--index-url", second.url, "lamp")
         for target in ("first", "again"):
-            done = run(*install, "--target", str(user / target))
+            done = in_new_shell(*install, "--target", str(user / target))
             assert done.returncode == 0, done.stderr
         assert second.count(f"/packages/{lamp.filename}") == 2  # the wheel and its metadata
 
 
 def test_a_link_in_a_project_is_not_followed(user: Path) -> None:
     Path("uv.toml").symlink_to(user / "outside")
-    assert "uv.toml is a symbolic link" in dpip("setup", "--project").stdout
+    assert "uv.toml is a symbolic link" in dpip("setup", "--project", "--uv", "file").stdout
     assert not (user / "outside").exists()
 
 
@@ -277,7 +291,7 @@ def test_a_dry_run_and_invalid_options_change_nothing(user: Path) -> None:
 
 
 def test_no_tool_is_set_up_to_ask_a_proxy_for_the_node(user: Path) -> None:
-    words, proxy = ("setup",), "http://proxy.invalid"
+    words, proxy = ("setup", "--uv", "file"), "http://proxy.invalid"
     environ = {"http_proxy": proxy, "NO_PROXY": "", "no_proxy": ""}
     assert "add 127.0.0.1 to NO_PROXY" in dpip(*words, **environ).stderr
     assert not (user / ".config").exists()
@@ -286,16 +300,106 @@ def test_no_tool_is_set_up_to_ask_a_proxy_for_the_node(user: Path) -> None:
     assert "uv does not use the node (requests to the node" in dpip("doctor", **environ).stdout
 
 
-def test_an_older_uv_is_not_broken_in_silence(user: Path) -> None:
+def test_an_older_uv_works_as_before_and_doctor_says_so(user: Path) -> None:
     old = require("old-uv", "old-uv/bin/uv")
+    Path("pyproject.toml").write_text(PROJECT)
+    assert run(str(old), "lock").returncode == 0
+    locked = Path("uv.lock").read_text()
     last, first = (os.pathsep.join([os.environ["PATH"], str(old.parent)][::n]) for n in (1, -1))
-    assert f"not set up: uv: uv 0.9.5 at {old}" in dpip("setup", PATH=last).stdout
-    assert run(str(old), "cache", "dir").returncode == 0
-    assert "a uv older than 0.13.13 stops" in dpip("setup").stdout
-    assert "unknown field" in run(str(old), "cache", "dir").stderr
-    doctor = dpip("doctor", PATH=first)
+    said = dpip("setup", PATH=last).stdout
+    assert f"plain uv 0.9.5 at {old} does not use the node: it is older" in said
+    for command in ([str(old)], [*DPIP, "run", "--", str(old)]):
+        done = in_new_shell(*command, "lock", "--upgrade")
+        assert done.returncode == 0, done.stderr
+        assert Path("uv.lock").read_text() == locked
+    assert "PREVIEW" not in in_new_shell("env").stdout, "uv 0.11 would stop"
+
+    doctor = in_new_shell("env", f"PATH={first}", *DPIP, "doctor")
     assert doctor.returncode == 1
-    assert f"plain uv does not use the node (uv 0.9.5 at {old} stops" in doctor.stdout
+    assert f"plain uv does not use the node (uv 0.9.5 at {old}: it is older" in doctor.stdout
+    Path("uv.lock").write_text(f'{locked}[[package]]\nname = "uv"\nversion = "0.11.3"\n')
+    doctor = in_new_shell(*DPIP, "doctor")
+    assert doctor.returncode == 0, doctor.stdout
+    assert "plain uv uses the node\nplain uv 0.11.3 at " in doctor.stdout
+    assert "passes by the node" in doctor.stdout
+
+    # The variables stop neither a project with another index, nor a uv without its settings.
+    Path("uv.lock").unlink()
+    with FixtureIndex() as other:
+        other.add("demo", wheel("demo", "2.0"))
+        assert in_new_shell("uv", "lock", "--default-index", other.url).returncode == 0
+    assert in_new_shell("uv", "lock", "--no-config").returncode == 0
+
+
+def test_a_script_is_told_what_to_type(user: Path) -> None:
+    command = json.loads(dpip("setup", "--json").stdout)["uv"]["command"]
+    assert f"first run `{command}`" in dpip("setup").stdout
+    doctor = dpip("doctor")
+    assert doctor.returncode == 1
+    assert f"this shell lacks the variables of `dpip setup`: run `{command}`" in doctor.stdout
+    assert run("sh", "-c", f'{command}; "$@"', "sh", *DPIP, "doctor").returncode == 0
+    assert "unset UV_PROXY_INDEX" in dpip("setup", "--undo").stdout
+
+
+@pytest.mark.parametrize("shell", ["bash -i", "bash -l", "zsh", "fish"])
+def test_new_shells_have_the_variables_until_it_is_undone(
+    user: Path, shell: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_CACHE_DIR", str(user.parent / "cache"))
+    program, *options = shell.split()
+    if (path := shutil.which(program)) is None:
+        pytest.skip(f"{program} is not installed")
+    (user / ".netrc").write_text("default login anonymous password me@example.org\n")
+    (user / ".bash_profile").write_text("true")
+    (user / ".bash_profile").chmod(0o644)
+    before = files(user)
+    assert dpip("setup", SHELL=path).returncode == 0
+    after = files(user)
+    assert "dpip=http://__token__:" in run(path, *options, "-c", "echo $UV_PROXY_INDEX").stdout
+    modes = {name: Path(name).stat().st_mode & 0o077 for name in after}
+    assert not any(modes[name] for name, text in after.items() if "__token__" in text)
+    assert modes[str(user / ".bash_profile")] == 0o044
+    # A shell may have made files of its own.
+    of_shell = files(user).keys() - after.keys()
+    assert dpip("setup", "--undo").returncode == 0
+    left = {name: text for name, text in files(user).items() if name not in of_shell}
+    assert {name: text for name, text in left.items() if Path(name).is_file()} == {
+        name: text for name, text in before.items() if Path(name).is_file()
+    }
+
+
+def test_the_key_that_stops_an_older_uv_needs_consent(user: Path) -> None:
+    old = require("old-uv", "old-uv/bin/uv")
+    last = os.pathsep.join([os.environ["PATH"], str(old.parent)])
+    assert f"not set up: uv: uv 0.9.5 at {old}" in dpip("setup", "--uv", "file", PATH=last).stdout
+    assert dpip("setup").returncode == 0
+    assert "stops every uv older than 0.13.13" in dpip("setup", "--uv", "file").stdout
+    assert json.loads(dpip("setup", "--json").stdout)["uv"]["way"] == "file"
+    assert not (user / ".profile").exists()
+    assert dpip("doctor").returncode == 0
+    assert "unknown field" in run(str(old), "cache", "dir").stderr
+
+    Path(".venv/lib/python3.11/site-packages/uv-0.11.3.dist-info").mkdir(parents=True)
+    doctor = dpip("doctor")
+    assert doctor.returncode == 1
+    assert f"(uv 0.11.3 at {Path.cwd() / '.venv'} stops" in doctor.stdout
+    assert dpip("setup", "--uv", "variables").returncode == 0
+    assert in_new_shell(str(old), "cache", "dir").returncode == 0
+
+
+@pytest.mark.parametrize(("typed", "is_written"), [("y", True), ("", False)])
+def test_a_person_is_asked_where_only_the_key_can_serve(
+    user: Path, typed: str, is_written: bool
+) -> None:
+    keyboard, terminal = os.openpty()
+    with os.fdopen(keyboard, "r+b", 0) as person, os.fdopen(terminal, "r+b", 0) as tty:
+        person.write(f"{typed}\n".encode())
+        subprocess.run([*DPIP, "setup", "--project"], stdin=tty, stderr=tty, check=True)
+        shown = b""
+        while b"[y/N]" not in shown:
+            shown += person.read(4096)
+    assert b"0.13.13" in shown
+    assert Path("uv.toml").exists() is is_written
 
 
 def test_doctor_fails_if_pip_names_a_node_that_does_not_run(user: Path) -> None:

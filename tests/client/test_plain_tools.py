@@ -13,6 +13,7 @@ SET_UP = f"""
 proxy-index = [{{name = "dpip", url = "{NODE}/upstream/x/", proxy-for = "{PUBLIC}"}}]
 index = [{{name = "public", url = "{PUBLIC}", explicit = true}}]
 """
+VARIABLES = {"UV_PROXY_INDEX": f"a-b={NODE}/upstream/x/", "UV_PROXY_INDEX_A_B_PROXY_FOR": PUBLIC}
 OTHER = '[[index]]\nurl = "https://me:secret@other.example/simple"\ndefault = true\n'
 
 
@@ -39,6 +40,9 @@ def test_pip(values: dict[str, str], uses_node: bool, reason: str) -> None:
     [
         ([], {}, False, "dpip setup"),
         (["", SET_UP], {}, True, ""),
+        ([], VARIABLES | {"UV_DEFAULT_INDEX": PUBLIC}, True, ""),
+        ([OTHER], VARIABLES | {"UV_NO_CONFIG": "1"}, True, ""),
+        ([], VARIABLES | {"UV_PROXY_INDEX": "a-b=http://127.0.0.1:9/"}, False, "dpip setup"),
         (["", SET_UP], {"UV_NO_CONFIG": "1"}, False, "UV_NO_CONFIG"),
         (["", SET_UP], {"UV_DEFAULT_INDEX": PUBLIC + "/"}, True, ""),
         ([OTHER, SET_UP], {}, False, "it uses https://other.example/simple: use"),

@@ -9,7 +9,7 @@ The file itself says what has changed, so it can be restored exactly, whatever e
 between. The mark has a digest for each line below it: a line that was edited is no longer ours.
 
 The files are INI files (pip) and TOML files (uv, poetry). In both, a line `[name]` begins a section
-and `#` a comment.
+and `#` a comment. `add_line` also suits other files with such comments, like those of shells.
 """
 
 from __future__ import annotations
@@ -58,9 +58,9 @@ def add_more(text: str, section: str, values: Mapping[str, str]) -> str:
     return "".join([*lines[:start], added, *body, *lines[end:]])
 
 
-def add_line(text: str, line: str) -> str:
-    """Return the text with a line added at the beginning."""
-    return _marked([line]) + restore(text)
+def add_line(text: str, *lines: str) -> str:
+    """Return the text with a line, or several, added at the beginning."""
+    return _marked([*lines]) + restore(text)
 
 
 def restore(text: str) -> str:

@@ -18,6 +18,10 @@ SETUP = "run `dpip setup`"
 FIRST_UV = (0, 13, 13)
 """The first uv with proxy indexes. Older ones stop at a configuration file that has one."""
 FIRST_UV_TEXT = ".".join(map(str, FIRST_UV))
+FIRST_UV_WITH_INDEXES = (0, 4, 23)
+"""The first uv that can read the key `index` in a configuration file."""
+PROXY_VARIABLE = "UV_PROXY_INDEX"
+"""uv's proxy indexes, each as NAME=URL. An older uv ignores it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,15 +35,19 @@ class PlainTool:
 
 @dataclass(frozen=True, slots=True)
 class UvProgram:
-    """An installed uv. `version` is None if it does not tell."""
+    """A uv that is installed or locked. `version` is None if it does not tell."""
 
     path: str
     version: tuple[int, ...] | None
 
     @property
     def is_too_old(self) -> bool:
-        """Whether it cannot read the settings of `dpip setup`."""
-        return self.version is not None and self.version < FIRST_UV
+        """Whether it has no proxy indexes."""
+        return self.is_older_than(FIRST_UV)
+
+    def is_older_than(self, version: tuple[int, ...]) -> bool:
+        """Return whether it is known to be older than a version."""
+        return self.version is not None and self.version < version
 
     @property
     def name(self) -> str:
@@ -52,10 +60,24 @@ def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> Pla
     if not (program.is_too_old and any("proxy-index" in each for each in documents)):
         return None
     reason = (
-        f"{program.name} stops at the settings of `dpip setup`: update it to {FIRST_UV_TEXT} or"
-        " later, or run `dpip setup --undo`"
+        f"{program.name} stops at the key proxy-index in uv.toml: update it to {FIRST_UV_TEXT} or"
+        " later, or run `dpip setup --uv variables`; for a project, `dpip setup --undo --project`"
     )
     return PlainTool("uv", uses_node=False, reason=reason)
+
+
+def passing_uv(program: UvProgram) -> PlainTool:
+    """Return what holds for a uv without proxy indexes."""
+    reason = (
+        f"it is older than {FIRST_UV_TEXT}, so it works as before and passes by the node and its"
+        " rules: update it, or use `dpip run`"
+    )
+    return PlainTool(program.name, uses_node=False, reason=reason)
+
+
+def proxy_variable(name: str, key: str) -> str:
+    """Return the variable for a key of the proxy index with a name."""
+    return f"{PROXY_VARIABLE}_{name}_{key}".upper().replace("-", "_")
 
 
 def plain_pip(pip: PipSettings, node_url: str) -> PlainTool:
@@ -74,18 +96,34 @@ def plain_pip(pip: PipSettings, node_url: str) -> PlainTool:
 
 
 def plain_uv(
-    documents: Sequence[Mapping[str, Any]], environ: Mapping[str, str], node_url: str
+    documents: Sequence[Mapping[str, Any]],
+    environ: Mapping[str, str],
+    node_url: str,
+    *,
+    program: UvProgram | None = None,
+    script: str = "",
 ) -> PlainTool:
     """Return whether uv uses the node.
 
-    `documents` are its configuration files, those first that have priority.
+    `documents` are its configuration files, those first that have priority. `script` is the
+    command that sets the variables of `dpip setup`, if that has written any.
     """
+    proxies = [
+        {"url": url, "proxy-for": environ.get(proxy_variable(name, "proxy-for"))}
+        for name, _, url in (
+            word.partition("=") for word in environ.get(PROXY_VARIABLE, "").split()
+        )
+    ]
     if environ.get("UV_NO_CONFIG"):
-        return PlainTool("uv", uses_node=False, reason="UV_NO_CONFIG turns its configuration off")
+        # Of all indexes, uv knows only the public one without its configuration.
+        if len(proxies) != 1:
+            reason = "UV_NO_CONFIG turns its configuration off"
+            return PlainTool("uv", uses_node=False, reason=reason)
+        documents = ()
+    proxies += [row for document in documents for row in rows(document, "proxy-index")]
     proxied = {
         str(row.get("proxy-for")).rstrip("/")
-        for document in documents
-        for row in rows(document, "proxy-index")
+        for row in proxies
         if _is_at(node_url, str(row.get("url")))
     }
     named = [environ.get("UV_DEFAULT_INDEX"), environ.get("UV_INDEX_URL")]
@@ -94,8 +132,15 @@ def plain_uv(
         named.append(document.get("index-url"))
     default = next((str(url) for url in named if url), None)
     if default is None or default.rstrip("/") in proxied:
-        reason = "" if proxied else f"it is not set up: {SETUP}, or use `dpip run -- uv`"
-        return PlainTool("uv", uses_node=bool(proxied), reason=reason)
+        if program is not None and program.is_too_old:
+            reason = f"{program.name}: {passing_uv(program).reason}"
+        elif proxied:
+            reason = ""
+        elif script:
+            reason = f"this shell lacks the variables of `dpip setup`: run `{script}`"
+        else:
+            reason = f"it is not set up: {SETUP}, or use `dpip run -- uv`"
+        return PlainTool("uv", uses_node=not reason, reason=reason)
     if _is_at(node_url, default):
         reason = "its lock files will name the node: use `dpip run -- uv` instead"
         return PlainTool("uv", uses_node=True, reason=reason)

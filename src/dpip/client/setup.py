@@ -3,6 +3,9 @@
 pip gets another index URL. Lock files must not name a node: `pip lock` gets an index of its own for
 that, uv has proxy indexes, poetry a plugin. `config_lines.py` edits the files and restores them.
 
+uv can be told of a proxy index in two ways (decision 46). An older uv ignores the variables, which
+reach only what a shell starts. The keys in `uv.toml` reach every uv, and stop each older one.
+
 The functions here decide, and `cli/commands/setup.py` writes. A tool that cannot be set up safely
 is left as it is, with a reason for the user: it still works, and uses the node with `dpip run`.
 
@@ -14,6 +17,7 @@ judged by what the user has written, which `restore` returns.
 from __future__ import annotations
 
 import configparser
+import enum
 import hashlib
 import json
 import os
@@ -29,7 +33,7 @@ from urllib.parse import urlsplit
 import platformdirs
 
 from dpip.base import output
-from dpip.base.config_lines import add, add_line, add_more, restore
+from dpip.base.config_lines import add, add_line, add_more, is_changed, restore
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import (
     PipSettings,
@@ -39,22 +43,30 @@ from dpip.base.http.pip_config import (
     pip_of,
     public_index,
 )
+from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of
 from dpip.base.system.places import PIP_FILE, environment_program
 from dpip.base.system.programs import find_program
+from dpip.client import shell_files
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.client.plain_tools import (
+    FIRST_UV,
     FIRST_UV_TEXT,
+    FIRST_UV_WITH_INDEXES,
+    PROXY_VARIABLE,
     PlainTool,
     UvProgram,
     broken_uv,
+    passing_uv,
     plain_pip,
     plain_poetry,
     plain_uv,
     proxy_problem,
+    proxy_variable,
 )
-from dpip.client.project_indexes import PROXIED_INDEX, read_toml, table, uv_documents, uv_file
+from dpip.client.project_indexes import PROXIED_INDEX, read_toml, rows, table, uv_documents, uv_file
 from dpip.client.target_environment import is_ours
+from dpip.settings import PUBLIC_HOSTS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -66,6 +78,16 @@ _PROJECT_KEYS = frozenset(
     | {"sources", "workspace"}
 )
 """Keys below `tool.uv` that describe a project. uv ignores all others beside a `uv.toml`."""
+FILE_STOPS = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
+"""What the user agrees to with `UvWay.FILE`."""
+_NAME_IN_VARIABLES = "dpip"
+
+
+class UvWay(enum.StrEnum):
+    """How uv is told of the node."""
+
+    VARIABLES = "variables"
+    FILE = "file"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +108,7 @@ def changes(
     upstream: str,
     *,
     indexes: Mapping[str, str],
+    uv_way: UvWay,
 ) -> Iterator[ConfigChange]:
     """Yield what has to change for a user, the project in `folder`, or all users ("global").
 
@@ -95,7 +118,7 @@ def changes(
     if problem := proxy_problem(environ, url):
         raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
     found = [_for_pip(scope, folder, environ, url, upstream)]
-    found += _for_uv(scope, folder, environ, url, indexes)
+    found += _for_uv(scope, folder, environ, url, indexes, way=uv_way)
     if scope == "user":
         # poetry is set up in the configuration of the user, so only for that scope.
         found += _for_poetry(environ, url)
@@ -192,16 +215,23 @@ def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSet
     return PipSettings(values)
 
 
+def current_uv_way(scope: str, folder: Path, environ: Mapping[str, str]) -> UvWay:
+    """Return `FILE` if the user has agreed to it for this scope before, else `VARIABLES`."""
+    text = read(uv_file(scope, folder, environ))
+    has_key = "\nproxy-index = " in text and "proxy-index" not in restore(text)
+    return UvWay.FILE if has_key else UvWay.VARIABLES
+
+
 def _for_uv(
-    scope: str, folder: Path, environ: Mapping[str, str], url: str, indexes: Mapping[str, str]
+    scope: str,
+    folder: Path,
+    environ: Mapping[str, str],
+    url: str,
+    indexes: Mapping[str, str],
+    *,
+    way: UvWay,
 ) -> Iterator[ConfigChange]:
-    # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
-    # field"). So one old uv anywhere on PATH is enough to leave the file alone.
-    if (old := next((uv for uv in uv_programs(environ) if uv.is_too_old), None)) is not None:
-        reason = (
-            f"{old.name} could not read the settings: update it to {FIRST_UV_TEXT} or later, or"
-            " use `dpip run -- uv`"
-        )
+    if reason := _against_uv_way(scope, folder, environ, way):
         yield ConfigChange("uv", reason=reason)
         return
     path = uv_file(scope, folder, environ)
@@ -214,7 +244,9 @@ def _for_uv(
             reason = "this project has settings for uv; use `dpip setup --user` or `dpip run -- uv`"
             yield ConfigChange("uv", reason=reason)
             return
-    text = add(read(path), "", uv_values(url, scope, indexes))
+    values = uv_values(url, scope, indexes)
+    # The variables need `index`, which an older uv can read.
+    text = add(read(path), "", values if way is UvWay.FILE else {"index": values["index"]})
     try:
         tomllib.loads(text)
     except ValueError:
@@ -225,6 +257,48 @@ def _for_uv(
     if scope == "project":
         # The file names a node of this machine, so it must not be committed.
         yield from _ignored_by_git(path)
+    else:
+        yield from _for_shells(scope, environ, uv_variables(url, indexes), way)
+
+
+def _against_uv_way(scope: str, folder: Path, environ: Mapping[str, str], way: UvWay) -> str:
+    """Return why uv cannot be set up in a way, and what to do instead; "" if it can."""
+    # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
+    # field"). So one such uv is enough to leave the file alone, even with the user's consent.
+    needed = FIRST_UV if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
+    for uv in (*uv_programs(environ), *project_uvs(folder)):
+        if uv.is_older_than(needed):
+            has_choice = way is UvWay.FILE and shell_files.startup_files(scope, environ)
+            return (
+                f"{uv.name} could not read the settings: update it to {FIRST_UV_TEXT} or later, or"
+                f" use `{'--uv variables' if has_choice else 'dpip run -- uv'}`"
+            )
+    if way is UvWay.FILE:
+        return ""
+    if not shell_files.startup_files(scope, environ):
+        return (
+            f"here that takes a key in uv.toml, which {FILE_STOPS}. To write it, run"
+            f" `dpip setup --{scope} --uv file`; otherwise use `dpip run -- uv`"
+        )
+    if environ.get(PROXY_VARIABLE, "").partition("=")[0] not in {"", _NAME_IN_VARIABLES}:
+        return f"you have set {PROXY_VARIABLE} yourself; use `dpip run -- uv`"
+    return ""
+
+
+def _for_shells(
+    scope: str, environ: Mapping[str, str], variables: Mapping[str, str], way: UvWay
+) -> Iterator[ConfigChange]:
+    """Yield the changes by which shells set the variables; for `FILE`, those that undo that."""
+    script = shell_files.script_path(scope, environ)
+    added = {script: shell_files.script_lines(variables)}
+    for path in shell_files.startup_files(scope, environ):
+        added[path] = [shell_files.startup_line(path, script)]
+    for path, lines in added.items():
+        text = read(path)
+        if way is UvWay.VARIABLES:
+            yield ConfigChange("uv", path, add_line(text, *lines))
+        elif is_changed(text):
+            yield ConfigChange("uv", path, restore(text))
 
 
 def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str]:
@@ -232,12 +306,48 @@ def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str
 
     Those are `PublicHosts.indexes`: by the URL of each, the one below which it has its files.
     """
+    # uv joins the files of all scopes and the variables, and wants different names.
+    known, proxies = _uv_tables(url, f"dpip-{scope}", indexes)
+    return {
+        "preview-features": '["proxy-index"]',
+        "proxy-index": _inline_tables(proxies),
+        "index": _inline_tables(known),
+    }
+
+
+def uv_variables(url: str, indexes: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that do what `uv_values` do, together with their key `index`.
+
+    UV_PREVIEW_FEATURES is not among them, although uv prints a warning without it: uv 0.11 stops
+    at a feature that it does not know.
+    """
+    _, proxies = _uv_tables(url, _NAME_IN_VARIABLES, chosen_indexes(indexes))
+    variables = {PROXY_VARIABLE: " ".join(f"{each['name']}={each['url']}" for each in proxies)}
+    for each in proxies:
+        for key in ("proxy-for", "artifact-base-url"):
+            variables[proxy_variable(each["name"], key)] = each[key]
+    return variables
+
+
+def chosen_indexes(indexes: Mapping[str, str]) -> dict[str, str]:
+    """Return those of `PublicHosts.indexes` that the user or the team has added to the default.
+
+    The variables name only these. With any of them, `uv --no-config` stops at a proxy for an index
+    that it does not know, which is too high a price for an index that nobody has asked for.
+    """
+    default = PublicHosts(PUBLIC_HOSTS).indexes
+    return {root: files for root, files in indexes.items() if root not in default}
+
+
+def _uv_tables(
+    url: str, proxy_name: str, indexes: Mapping[str, str]
+) -> tuple[list[dict[str, object]], list[dict[str, str]]]:
+    """Return the tables of uv's settings `index` and `proxy-index`."""
     public = public_index()
     index = public.url.rstrip("/")
     page = urlsplit(index)
     proxy = {
-        # uv joins the files of all scopes, and wants different names.
-        "name": f"dpip-{scope}",
+        "name": proxy_name,
         "url": f"{url}/upstream/{page.netloc}{page.path}/",
         "proxy-for": index,
         "artifact-base-url": f"{url}/upstream/{public.files}/packages/",
@@ -252,22 +362,18 @@ def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str
         name = f"{PROXIED_INDEX}-{word}"
         known.append({"name": name, "url": root, "explicit": True, "artifact-base-url": files})
         proxies.append({
-            "name": f"dpip-{scope}-{word}",
+            "name": f"{proxy_name}-{word}",
             "url": f"{url}/upstream/{location_of(root)}",
             # By its URL, uv would take a project's own entry, and miss the `artifact-base-url`.
             "proxy-for": name,
             "artifact-base-url": f"{url}/upstream/{location_of(files)}",
         })  # fmt: skip
-    return {
-        "preview-features": '["proxy-index"]',
-        "proxy-index": _inline_tables(proxies),
-        "index": _inline_tables(known),
-    }
+    return known, proxies
 
 
-def _inline_tables(rows: Iterable[Mapping[str, object]]) -> str:
+def _inline_tables(tables: Iterable[Mapping[str, object]]) -> str:
     """Return an array of tables as one line of TOML."""
-    pairs = ((f"{key} = {json.dumps(value)}" for key, value in row.items()) for row in rows)
+    pairs = ((f"{key} = {json.dumps(value)}" for key, value in row.items()) for row in tables)
     return "[" + ", ".join("{" + ", ".join(each) + "}" for each in pairs) + "]"
 
 
@@ -281,7 +387,23 @@ def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:
 
 def _uv_version(program: str) -> tuple[int, ...] | None:
     done = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
-    found = re.search(r"(\d+)\.(\d+)\.(\d+)", done.stdout)
+    return _version_in(done.stdout)
+
+
+def project_uvs(folder: Path) -> list[UvProgram]:
+    """Return each version of uv that a project has in its `.venv` or its lock file, as for tox."""
+    places = ("lib/python*/site-packages", "Lib/site-packages")
+    installed = (each for at in places for each in folder.glob(f".venv/{at}/uv-*.dist-info"))
+    locked = (
+        row for row in rows(read_toml(folder / "uv.lock"), "package") if row.get("name") == "uv"
+    )
+    found = {_version_in(str(row.get("version"))): "uv.lock" for row in locked}
+    found |= {_version_in(each.name): ".venv" for each in installed}
+    return [UvProgram(str(folder / name), version) for version, name in found.items()]
+
+
+def _version_in(text: str) -> tuple[int, ...] | None:
+    found = re.search(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", text)
     return tuple(map(int, found.groups())) if found else None
 
 
@@ -352,16 +474,30 @@ def _other_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Ite
         if program is None:
             continue
         if tool == "uv":
-            documents = [*uv_documents(folder, environ).values()]
-            # An old uv that was installed after `dpip setup` stops at the settings. That is
-            # reported first, even if the shell runs a newer one.
-            broken = filter(None, (broken_uv(uv, documents) for uv in uv_programs(environ)))
-            yield next(broken, None) or plain_uv(documents, environ, node_url)
+            yield from _plain_uvs(folder, environ, node_url)
         elif tool == "poetry":
             has_plugin = has_mirror_plugin(Path(program))
             yield plain_poetry(read_toml(poetry_file(environ)), node_url, has_plugin=has_plugin)
         else:
             yield PlainTool(tool, uses_node=False, reason=f"use `dpip run -- {tool}`")
+
+
+def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
+    """Yield whether the shell's uv uses the node; if it does, also each other uv that does not."""
+    documents = [*uv_documents(folder, environ).values()]
+    on_path = uv_programs(environ)
+    programs = [*on_path, *project_uvs(folder)]
+    # An old uv that was installed after `dpip setup --uv file` stops at the settings. That is
+    # reported first, even if the shell runs a newer one.
+    if broken := next(filter(None, (broken_uv(uv, documents) for uv in programs)), None):
+        yield broken
+        return
+    scripts = (shell_files.script_path(scope, environ) for scope in ("user", "global"))
+    script = next((shell_files.command_for(path) for path in scripts if path.is_file()), "")
+    found = plain_uv(documents, environ, node_url, program=next(iter(on_path), None), script=script)
+    yield found
+    if found.uses_node:
+        yield from (passing_uv(uv) for uv in programs if uv.is_too_old)
 
 
 def read(path: Path) -> str:

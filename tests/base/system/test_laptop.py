@@ -222,7 +222,7 @@ def test_after_setup_plain_pip_and_uv_use_the_node(laptop: Laptop, index: Public
     uv = programs.require("uv")
     del laptop.environ["PIP_CONFIG_FILE"], laptop.environ["DPIP_PORT"]
     try:
-        laptop.dpip("setup", "--user", "--no-service")
+        laptop.dpip("setup", "--user", "--no-service", "--uv", "file")
         laptop.run(sys.executable, "-m", "pip", "download", "flask")
         index.stop()
         python = laptop.create_environment()

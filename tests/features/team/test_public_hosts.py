@@ -199,9 +199,10 @@ async def test_what_the_owner_got_with_a_login_is_not_relayed(office: Office) ->
 @in_office()
 async def test_plain_uv_uses_the_server_and_locks_the_original_urls(office: Office) -> None:
     index, folder = listed_index(office), office.folder
-    async with office.session.get(f"{office.url}/uv.toml") as response:
-        (settings := folder / "config" / "uv").mkdir(parents=True)
-        (settings / "uv.toml").write_bytes(await response.read())
+    (settings := folder / "config" / "uv").mkdir(parents=True)
+    for name in ("uv.toml", "uv.sh"):
+        async with office.session.get(f"{office.url}/{name}") as response:
+            (settings / name).write_bytes(await response.read())
     (folder / "pyproject.toml").write_text(
         '[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
         '[tool.uv.sources]\nlamp = { index = "second" }\n'
@@ -211,6 +212,8 @@ async def test_plain_uv_uses_the_server_and_locks_the_original_urls(office: Offi
     def uv(config: Path, *words: str) -> None:
         variables = {"XDG_CONFIG_HOME": str(config), "UV_PYTHON": sys.executable}
         command = [str(programs.require("uv")), "--no-cache", *words]
+        if config.exists():
+            command = ["sh", "-c", '. "$0"; "$@"', str(settings / "uv.sh"), *command]
         subprocess.run(command, cwd=folder, env=os.environ | variables, check=True)
 
     await asyncio.to_thread(uv, folder / "nothing", "lock")

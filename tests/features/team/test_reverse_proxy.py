@@ -58,5 +58,6 @@ async def test_the_page_has_the_lines_for_an_image_build(office: Office) -> None
     page = (await get(office, f"{PUBLIC}/"))[2]
     guide = (ROOT / "docs/how-to/tools.md").read_text("utf-8")
     assert guide.partition("```dockerfile\n")[2].partition("\n\n")[0] in page
-    proxy, _ = tomllib.loads((await get(office, f"{PUBLIC}/uv.toml"))[2])["proxy-index"]
-    assert proxy["artifact-base-url"].startswith(f"{PUBLIC}/upstream/")
+    assert f"_ARTIFACT_BASE_URL={PUBLIC}/upstream/" in (await get(office, f"{PUBLIC}/uv.sh"))[2]
+    # Any other key would stop an older uv.
+    assert list(tomllib.loads((await get(office, f"{PUBLIC}/uv.toml"))[2])) == ["index"]

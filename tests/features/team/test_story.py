@@ -158,8 +158,8 @@ class Story:
                     builder.run(
                         f"mkdir -p ~{Path(path).parent}; python3 -c '{fetch}' {url} ~{path}"
                     )
-                case ["RUN", "uv", *words]:
-                    output += builder.run(f"uv {' '.join(words)} {extra}", fails=fails)
+                case ["RUN", ".", script, *words]:
+                    output += builder.run(f". ~{script} {' '.join(words)} {extra}", fails=fails)
                 case ["RUN", *words]:
                     output += builder.run(" ".join(words), fails=fails)
                 case other:
@@ -213,7 +213,9 @@ class Story:
         for machine in (*self.laptops, self.builder):
             machine.run("git diff --exit-code")
         assert [self.index.count(f"/simple/{each.name}") for each in COMPANY_WHEELS] == [0, 0]
-        self.alice.run("dpip leave; test ! -e ~/.config/pip; test ! -e ~/.config/uv")
+        self.alice.run(
+            "dpip leave; test ! -e ~/.config/pip; test ! -e ~/.config/uv; test ! -e ~/.bashrc"
+        )
         assert "No blocks" in self.alice.run("dpip rules")
 
 

@@ -65,6 +65,31 @@ def uv_configuration(environ: Mapping[str, str], *, for_all_users: bool) -> Path
     return next((path for path in found if path.is_file()), found[-1])
 
 
+def shell_startup_files(environ: Mapping[str, str], *, for_all_users: bool) -> list[Path]:
+    """Return the files that the shells of this user, or of all users, run when they start.
+
+    They need not exist yet. Windows has none: by default, PowerShell does not run its profile.
+    """
+    if _IS_WINDOWS:
+        return []
+    if for_all_users:
+        folder = Path("/etc/profile.d")
+        return [folder / "dpip.sh"] if folder.is_dir() else []
+    home, shell = Path.home(), Path(environ.get("SHELL") or "bash").name
+    # At a login, bash reads only the first of these that exists, so a new one would hide .profile.
+    of_bash = [home / name for name in (".bash_profile", ".bash_login") if (home / name).is_file()]
+    found = [home / ".profile", *of_bash[:1]]
+    if shell in {"bash", "sh"} or (home / ".bashrc").is_file():
+        found.append(home / ".bashrc")
+    of_zsh = Path(environ.get("ZDOTDIR") or home)
+    if shell == "zsh" or (of_zsh / ".zshrc").is_file():
+        found.append(of_zsh / ".zshenv")
+    of_fish = _configuration(environ) / "fish"
+    if shell == "fish" or of_fish.is_dir():
+        found.append(of_fish / "conf.d" / "dpip.fish")
+    return found
+
+
 def uv_data(environ: Mapping[str, str]) -> Path:
     """Return the directory in which uv installs Pythons and tools."""
     if _IS_WINDOWS:

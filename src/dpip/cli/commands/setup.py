@@ -11,6 +11,7 @@ import contextlib
 import json
 import os
 import socket
+import sys
 from dataclasses import asdict, dataclass, field, replace
 from hashlib import sha256
 from pathlib import Path
@@ -19,26 +20,27 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base import output
-from dpip.base.config_lines import restore
+from dpip.base.config_lines import is_changed, restore
 from dpip.base.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.pip_config import pip_index, public_index
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
+from dpip.base.system.programs import find_program
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
-from dpip.client import control, service, setup
+from dpip.client import control, service, setup, shell_files
 from dpip.client.control import SETUP_HINT
 from dpip.client.ipc.owner import Owner, readable_url, with_token
 from dpip.client.ipc.process import read_record
-from dpip.client.plain_tools import FIRST_UV_TEXT
-from dpip.client.setup import read, write
+from dpip.client.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
+from dpip.client.setup import FILE_STOPS, UvWay, read, write
 from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.settings import Settings
 
@@ -59,6 +61,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--dry-run", action="store_true", help="Only print what would change")
     parser.add_argument("--port", type=int, help="Port of the node (default: one that is free)")
     parser.add_argument(
+        "--uv",
+        choices=[way.value for way in UvWay],
+        help="Tell uv by variables of your shells (default), or by its file uv.toml, which needs no"
+        f" shell but {FILE_STOPS}",
+    )
+    parser.add_argument(
         "--no-service", action="store_true", help="Do not start the node at each login"
     )
     add_home(parser)
@@ -75,11 +83,20 @@ def run(args: argparse.Namespace) -> int:
             undo(config.home, record, restored)
         verb = "Would restore" if args.dry_run else "Restored"
         lines = [f"{verb} {path}" for path in restored] or ["Nothing to undo"]
-        print_result({"restored": restored}, *lines, as_json=args.json)
+        lines += [] if args.dry_run else about_open_shells(restored)
+        print_result({"restored": restored}, *lines, as_json=args.json, is_prose=True)
         return 0
     scope, as_service = args.scope or "user", not args.no_service
-    answer = set_up(config, record, scope, args.port, dry_run=args.dry_run, as_service=as_service)
-    print_result(answer, *describe(answer, dry_run=args.dry_run), as_json=args.json)
+    answer = set_up(
+        config,
+        record,
+        scope,
+        args.port,
+        dry_run=args.dry_run,
+        as_service=as_service,
+        uv_way=UvWay(args.uv) if args.uv else None,
+    )
+    print_result(answer, *describe(answer, dry_run=args.dry_run), as_json=args.json, is_prose=True)
     return 0
 
 
@@ -91,6 +108,7 @@ def set_up(
     *,
     dry_run: bool = False,
     as_service: bool = True,
+    uv_way: UvWay | None = None,
 ) -> dict[str, Any]:
     """Start the node and change all files; returns what was done, or would be with `--dry-run`."""
     if not 0 <= (port or 0) < 2**16:
@@ -101,15 +119,20 @@ def set_up(
     require_port(config)
     node = _url(config, scope)
     indexes = _public_hosts(config).indexes
+    uv_way = uv_way or _default_uv_way(scope, may_ask=not dry_run)
     planned = list(
-        setup.changes(scope, Path.cwd(), os.environ, node, own["index_url"], indexes=indexes)
+        setup.changes(
+            scope, Path.cwd(), os.environ, node, own["index_url"], indexes=indexes, uv_way=uv_way
+        )
     )
     files = {each.path: each for each in planned if each.path}
+    changed = {each.tool for each in files.values()}
     answer: dict[str, Any] = {
         "node": without_credentials(node),
         "upstream": without_credentials(own["index_url"]) if own.get("index_url") else None,
         "changed": [{"tool": each.tool, "path": str(path)} for path, each in files.items()],
         "not_changed": [{"tool": e.tool, "reason": e.reason} for e in planned if not e.path],
+        "uv": _about_uv(scope, uv_way, indexes) if "uv" in changed else None,
     }
     if dry_run:
         return answer
@@ -120,19 +143,70 @@ def set_up(
         answer["service"] = _start(config, as_service=as_service)
         record.port = config.port
         for path, each in files.items():
+            if not is_changed(each.text):
+                # The variables are no longer needed.
+                _restore(record, str(path))
+                continue
             if not path.exists():
                 record.created.append(str(path))
             record.files[str(path)] = scope
-            setup.write(path, each.text, private="@" in node)
+            setup.write(path, each.text, private="@" in node and node in each.text)
     # Another file or a variable may have priority.
-    tools = setup.plain_tools(Path.cwd(), os.environ, record.node)
-    changed = {each.tool for each in files.values()}
+    variables = setup.uv_variables(node, indexes) if uv_way is UvWay.VARIABLES else {}
+    tools = setup.plain_tools(Path.cwd(), {**os.environ, **variables}, record.node)
     answer["warnings"] = [
         f"plain {tool.tool} does not use the node: {tool.reason}"
         for tool in tools
-        if tool.tool in changed and not tool.uses_node
+        # An older uv beside the shell's has its version behind its name.
+        if tool.tool.split()[0] in changed and not tool.uses_node
     ]
     return answer
+
+
+def _default_uv_way(scope: str, *, may_ask: bool) -> UvWay:
+    """Return the way that the user has agreed to. Where only the file can serve, ask a person."""
+    way = setup.current_uv_way(scope, Path.cwd(), os.environ)
+    if way is UvWay.FILE or shell_files.startup_files(scope, os.environ):
+        return way
+    if not (
+        may_ask and sys.stdin and sys.stdin.isatty() and sys.stderr.isatty() and find_program("uv")
+    ):
+        return way
+    sys.stderr.write(f"note: here, uv needs a key in uv.toml to use the node. It {FILE_STOPS}.\n")
+    sys.stderr.write("Write that key? [y/N] ")
+    sys.stderr.flush()
+    return UvWay.FILE if sys.stdin.readline().strip().lower() in {"y", "yes"} else way
+
+
+def _about_uv(scope: str, way: UvWay, indexes: Mapping[str, str]) -> dict[str, Any]:
+    """Return the way, the `command` that sets its variables or None, and `notes` on what holds."""
+    if way is UvWay.FILE:
+        return {"way": way, "command": None, "notes": [f"the key in uv.toml {FILE_STOPS}"]}
+    command = shell_files.command_for(shell_files.script_path(scope, os.environ))
+    shells, option = ("login shells", " --global") if scope == "global" else ("shells", "")
+    reach = (
+        f"uv uses the node in new {shells}. In this one, and in scripts and CI jobs that no such"
+        f" shell starts, first run `{command}`"
+    )
+    older = f"a uv older than {FIRST_UV_TEXT} works as before, without the node and its rules"
+    other_way = (
+        f"uv will warn that proxy indexes are experimental. `dpip setup{option} --uv file` ends"
+        " that, and needs no shell, but it stops every older uv"
+    )
+    notes = [reach, older, other_way]
+    if setup.chosen_indexes(indexes):
+        notes.append(
+            "the variables name indexes in uv.toml, so `uv --no-config` works only after"
+            f" `unset {PROXY_VARIABLE}`"
+        )
+    return {"way": way, "command": command, "notes": notes}
+
+
+def about_open_shells(restored: Iterable[str]) -> list[str]:
+    """Return a line about the variables that shells keep, if their script was restored."""
+    if not any(Path(name).name == shell_files.SCRIPT_NAME for name in restored):
+        return []
+    return [f"note: in shells that are open, uv asks the node until `unset {PROXY_VARIABLE}`"]
 
 
 def _public_hosts(config: Settings) -> PublicHosts:
@@ -154,9 +228,8 @@ def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
         yield f"started: {answer['service'] or 'now; after a restart, run `dpip node start`'}"
     for each in answer["changed"]:
         yield f"{'would change' if dry_run else 'changed'}: {each['path']} ({each['tool']})"
-    if any(each["tool"] == "uv" for each in answer["changed"]):
-        # Projects and editors may have a uv of their own, which is not on PATH.
-        yield f"note:    a uv older than {FIRST_UV_TEXT} stops at these settings"
+    if answer["uv"]:
+        yield from (f"note:    {note}" for note in answer["uv"]["notes"])
     for each in answer["not_changed"]:
         yield f"not set up: {each['tool']}: {each['reason']}"
     yield from answer.get("warnings", ())
@@ -301,18 +374,23 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
         output.check(path)
 
 
+def _restore(record: SetupRecord, name: str) -> None:
+    """Take back the changes of a file, and delete it if `dpip setup` has written all of it."""
+    path = Path(name)
+    if path.is_file():
+        text = restore(read(path))
+        if text or name not in record.created:
+            write(path, text)
+        else:
+            path.unlink()
+    record.files.pop(name, None)
+
+
 def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
     """Restore files, and in the end the settings of the home."""
     with record.saved():
         for name in names:
-            path = Path(name)
-            if path.is_file():
-                text = restore(read(path))
-                if text or name not in record.created:
-                    write(path, text)
-                else:
-                    path.unlink()
-            del record.files[name]
+            _restore(record, name)
         if record.files:
             return
         service.uninstall(home)

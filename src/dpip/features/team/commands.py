@@ -210,4 +210,5 @@ def _leave(_: argparse.Namespace) -> Result:
         f"Left {url}: its rules no longer hold, and its names may come from the public index",
         "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
     ]
-    return {"url": url, "restored": restored}, [*lines, *(f"Restored {n}" for n in restored)]
+    lines += [*(f"Restored {name}" for name in restored), *setup.about_open_shells(restored)]
+    return {"url": url, "restored": restored}, lines

@@ -99,8 +99,8 @@ class WebPages:
             case ["static", name] if name in STATIC:
                 caching = {"cache-control": "max-age=86400"}
                 return self._response(request, 200, caching, self._static[name], kind=STATIC[name])
-            case ["uv.toml"]:
-                body = await self._views.uv_file(self._own_url(request))
+            case ["uv.toml" | "uv.sh" as name]:
+                body = await self._views.uv_file(self._own_url(request), name)
                 return self._response(request, 200, headers, body, kind="text/plain")
             case ["sign-in"] if visitor.is_reader:
                 return self._response(request, 303, headers | {"location": "/"}, b"")

@@ -22,7 +22,10 @@ if TYPE_CHECKING:
     from dpip.features.web.application import WebPages
     from dpip.node.core import NodeCore
 
-WEB_PATHS = ("", "search", "project", "network", "mirror", "sign-in", "events", "static", "uv.toml")
+WEB_PATHS = (
+    *("", "search", "project", "network", "mirror"),
+    *("sign-in", "events", "static", "uv.toml", "uv.sh"),
+)
 
 
 class WebService(Service):

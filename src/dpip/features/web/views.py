@@ -14,7 +14,8 @@ from urllib.parse import urlsplit
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import PipMissing
 from dpip.client.plain_tools import FIRST_UV_TEXT
-from dpip.client.setup import uv_values
+from dpip.client.setup import uv_values, uv_variables
+from dpip.client.shell_files import script_lines
 from dpip.features.guard.rules import WITHHELD
 from dpip.features.mirror.sync import queue
 from dpip.features.team.status import rules_age
@@ -78,7 +79,8 @@ class Views:
         health = await site.readiness.describe(detailed=visitor.is_owner)
         problems = health.get("problems", [])
         values = {"problems": problems, **_address(url)}
-        values["uv_settings"] = await self.run(_uv_settings, url, site.defaults.public_hosts)
+        values["uv_files"] = await self.run(_uv_files, url, site.defaults.public_hosts)
+        values["first_uv"] = FIRST_UV_TEXT
         if visitor.is_reader:
             recent, alarms = [], []
             team = site.membership.describe() if site.membership else None
@@ -100,11 +102,11 @@ class Views:
             }
         return "overview", values
 
-    async def uv_file(self, url: str) -> bytes:
-        """Return the `uv.toml` with which uv uses this node, for image builds."""
-        if not (text := await self.run(_uv_settings, url, self._site.defaults.public_hosts)):
+    async def uv_file(self, url: str, name: str) -> bytes:
+        """Return one of the two files with which uv uses this node, for image builds."""
+        if not (found := await self.run(_uv_files, url, self._site.defaults.public_hosts)):
             raise FileNotFound("this node has no pip, so it does not know the public index")
-        return f"{text}\n".encode()
+        return f"{found[name]}\n".encode()
 
     async def search(self, visitor: Visitor, text: str, page: str) -> View:
         """Show the projects that match a text; all of them without one."""
@@ -206,19 +208,22 @@ class Views:
 
 
 @lru_cache(maxsize=8)
-def _uv_values(url: str, hosts: PublicHosts) -> dict[str, str]:
-    return uv_values(url, "node", hosts.indexes)
+def _uv_texts(url: str, hosts: PublicHosts) -> dict[str, str]:
+    return {
+        "uv.toml": f"index = {uv_values(url, 'node', hosts.indexes)['index']}",
+        "uv.sh": "\n".join(script_lines(uv_variables(url, hosts.indexes))),
+    }
 
 
-def _uv_settings(url: str, hosts: PublicHosts) -> str:
-    """Return a `uv.toml` for the node at a URL; empty if the public index is not known."""
+def _uv_files(url: str, hosts: PublicHosts) -> dict[str, str]:
+    """Return by their names the files that send uv to the node at a URL, and stop no older uv.
+
+    There are none if the public index is not known.
+    """
     try:
-        lines = [f"{key} = {value}" for key, value in _uv_values(url, hosts).items()]
+        return _uv_texts(url, hosts)
     except PipMissing:
-        return ""
-    # An older uv shows the line at which it stops.
-    lines[0] += f"  # needs uv {FIRST_UV_TEXT} or later"
-    return "\n".join(lines)
+        return {}
 
 
 def _address(url: str) -> dict[str, Any]:
