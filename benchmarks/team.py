@@ -35,6 +35,7 @@ from dpip.base.invitation import Invitation
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient
 from dpip.features.team.membership import Membership
+from dpip.features.team.protocol import MemberReport
 from dpip.features.team.stored_rules import KeptRules, Teams
 from dpip.node.http.limits import raise_file_limit
 from dpip.settings import Settings
@@ -123,7 +124,13 @@ class Team:
                 TeamClient(invitation, settings, connection),
             )
             membership = Membership(
-                client, store, apply, copies, "simulated", timeouts=settings.timeouts
+                client,
+                store,
+                apply,
+                copies,
+                "simulated",
+                report=MemberReport,
+                timeouts=settings.timeouts,
             )
             self.stack.push_async_callback(client.aclose)
             self.stack.push_async_callback(membership.aclose)

@@ -40,7 +40,7 @@ PATHS = [
     "/admin/explain?subject=NAME",
     *("/proof?NAME", "/healthz", "/readyz", "/metrics", "/open"),
     *("/", "/search/?q=ac", "/project/NAME/", "/network", "/mirror", "/sign-in", "/uv.toml"),
-    "/uv.sh",
+    *("/uv.sh", "/members"),
     "/static/../files/SHA256/FILE",
 ]
 EVENTS = "/events/"

@@ -88,6 +88,7 @@ REFUSED = [
     "setup", "doctor", "node run", "node start", "node restart", "node backup x.tar",
     "node recover", "config set name laptop", "config unset page_max_age",
     "block lamp --why bad", "rules list", "rules allow lamp==1 --why fix", "rules explain lamp",
+    "rules dismiss lamp", "team",
     "rules who-has lamp", "rules osv update", "rules route list", "rules route set lamp private",
     "rules route remove torch", "private token add ci2", "private token list",
     "private token remove ci", "private list", "private log acme-tool", "private import .",

@@ -1,5 +1,7 @@
 """Sizes, durations and counts as people read them. `quantities.py` parses the first two."""
 
+import time
+
 
 def format_size(count: float) -> str:
     """Return a number of bytes as in "3.1 GB"."""
@@ -26,6 +28,15 @@ def format_days(seconds: float) -> str:
     """Return a long period as in "1 day" or "0.5 days"."""
     days = f"{seconds / 86400:.4g}"
     return f"{days} day{'' if days == '1' else 's'}"
+
+
+def format_ago(moment: float) -> str:
+    """Return a past time, in seconds since the epoch, as in "3 hours ago"."""
+    seconds = time.time() - moment
+    for length, unit in ((86400, "day"), (3600, "hour"), (60, "minute")):
+        if seconds >= length:
+            return f"{counted(int(seconds // length), unit)} ago"
+    return "just now"
 
 
 def counted(count: int, noun: str) -> str:

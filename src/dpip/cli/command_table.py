@@ -45,6 +45,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "invite": ("features.team.commands", "Print an invitation to the team of this node"),
     "join": ("features.team.commands", "Use the cache, packages and rules of a team"),
     "leave": ("features.team.commands", "Leave the team, and undo what `join` has changed"),
+    "team": ("features.team.show", "Show the members, the savings and the rules of the team"),
     "block": ("features.guard.commands.block", "Stop serving a package, here and in the team"),
     "rules": (
         "features.guard.commands.listing",
@@ -54,6 +55,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
         "features.guard.commands.allow",
         "Exempt a release from the cooldown for a while",
     ),
+    "rules dismiss": ("features.guard.commands.dismiss", "Stop showing the alarms about a package"),
     "rules explain": (
         "features.guard.commands.explain",
         "Show why a release is served or not, and its alarms",

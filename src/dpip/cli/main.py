@@ -32,7 +32,7 @@ _RUN_USERS_CODE = frozenset({"run", "install", "download", "wheel", "lock"})
 _HELP: dict[str, tuple[str, ...]] = {
     "Install and resolve": ("install", "run", "resolve", "prefetch", "pack"),
     "This machine": ("setup", "doctor", "status", "node", "config", "store"),
-    "Teams and peers": ("invite", "join", "leave", "peers"),
+    "Teams and peers": ("invite", "join", "leave", "team", "peers"),
     "Rules": ("block", "rules"),
     "Host packages": ("private", "mirror", "index"),
     "Other": ("ipfs", "completion"),

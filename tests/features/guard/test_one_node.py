@@ -20,6 +20,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
+from dpip.cli.main import main
 from dpip.client import control
 
 pytestmark = pytest.mark.process
@@ -209,3 +210,14 @@ def test_alarms_in_status_metrics_and_explain(home: Path, index: FixtureIndex) -
         assert b'dpip_guard_alarms{kind="vanished"} 1.0' in ask(f"{running.url}/metrics")[1]
         assert "alarm (vanished)" in command(home, "rules", "explain", "demo==2.0")
         assert "alarm" not in command(home, "rules", "explain", "demo==1.0")
+
+        for words in ([], ["demo==1.0"], ["demo==2.0", "other"]):
+            assert main(["rules", "dismiss", *words, "--home", str(home)]) == 2
+        assert b"dpip rules dismiss demo==2.0" in ask(f"{running.url}/")[1]
+        assert f"Dismissed vanished: {NEW.filename}" in command(home, "rules", "dismiss", "Demo")
+        assert b'dpip_guard_alarms{kind="vanished"} 0.0' in ask(f"{running.url}/metrics")[1]
+    with node(home) as running:
+        # The first request after a start has the project reviewed anew.
+        assert filenames(running.url, "demo")
+        assert command(home, "status", "--json")["alarms"] == []
+        assert "alarm (vanished)" in command(home, "rules", "explain", "demo==2.0")

@@ -74,6 +74,7 @@ def test_every_page_in_both_colors_and_widths(page: Page, office: Office) -> Non
         "/search",
         "/project/acme-billing/",
         "/project/aiohttp/",
+        "/members",
         "/mirror",
         "/network",
     ):

@@ -53,6 +53,7 @@ class Traffic:
     Times are seconds since the epoch. The counters are:
 
         cache, peers, upstream     bytes of files by their source
+        team                       those of the bytes from peers that the team's node sent
         each `MissReason.name`     bytes from upstream by why no peer sent them
         peer_files                 files with bytes from peers
         peer_received              bytes that peers sent for them over the network
@@ -92,6 +93,7 @@ class Traffic:
         if from_team := sizes.get("team", 0):
             # The exchange counts what other peers send.
             self.add(now, peer_files=int(not sizes.get("peer")), peer_received=from_team)
+            self.add(now, team=from_team)
 
     def count_response(self, key: str, size: int, now: float) -> None:
         """Count a whole file that is sent to a client."""
@@ -115,9 +117,13 @@ class Traffic:
             del self.hours[next(iter(self.hours))]
         return self.hours.setdefault(hour, Counter())
 
+    def this_month(self, now: float) -> Counter[str]:
+        """Return the counters of the current calendar month, in UTC."""
+        return self._monthly if self._month == _month(now) else Counter()
+
     def summary(self, now: float) -> SavingsSummary:
         """Return the savings of the current calendar month, in UTC."""
-        counts = self._monthly if self._month == _month(now) else Counter()
+        counts = self.this_month(now)
         saved = counts["cache"] + counts["peers"]
         if not saved + counts["upstream"]:
             return SavingsSummary(None, 0, None, "no downloads this month")

@@ -43,6 +43,7 @@ class GuardOperations:
         """The others, by name."""
         return {
             "blocked_among": self.blocked_among,  # too long for a GET
+            "dismiss_alarms": self.dismiss_alarms,
             "set_locked_hashes": self._service.set_locked_hashes,
             **self._state.operation(add_ruling),
         }
@@ -50,6 +51,11 @@ class GuardOperations:
     async def explain(self, subject: str) -> dict[str, Any]:
         """Return the decisions, alarms and advisories about a subject."""
         return await self._service.explain(Subject.parse(subject))
+
+    async def dismiss_alarms(self, subjects: list[str]) -> list[Notice]:
+        """Dismiss the alarms about subjects, or all without any. Raises UsageError."""
+        parsed = [Subject.parse(text) for text in subjects]
+        return await asyncio.to_thread(self._service.watch.dismiss, parsed)
 
     async def is_private(self, subject: str) -> bool:
         """Return whether a subject does not come from upstream."""

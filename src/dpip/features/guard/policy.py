@@ -97,6 +97,11 @@ class GuardPolicy:
         return bool(self._settings.osv_feeds or self._settings.team or self.blocks)
 
     @property
+    def feed_count(self) -> int:
+        """The number of the home's own OSV feeds."""
+        return len(self._settings.osv_feeds)
+
+    @property
     def longest_cooldown(self) -> float:
         """The seconds of the owner's cooldown, or of the team's if that is longer."""
         return max(self.cooldown.seconds, self.team.cooldown)

@@ -23,6 +23,7 @@ def guard_lines(facts: dict[str, Any]) -> list[str]:
     if alarms := facts.get("alarms"):
         lines.append(f"alarms: {len(alarms):,} (see `dpip rules explain NAME`; --json lists all)")
         lines += [f"  {alarm['kind']}: {alarm['message']}" for alarm in alarms[:MAX_ALARMS]]
+        lines.append("    hint: once you have dealt with one, run `dpip rules dismiss NAME`")
     if blocks := facts.get("blocks"):
         lines.append(f"blocks: {blocks:,} (see `dpip rules`)")
     if cooldown := facts.get("cooldown"):

@@ -130,7 +130,7 @@ class GuardHistory:
 
     def set_alarms(self, project: str, alarms: Sequence[Notice], now: float) -> list[Notice]:
         """Replace the alarms of a project, one of a kind for each release; return the new ones."""
-        wanted = {f"{alarm.kind} {alarm.version}": alarm for alarm in alarms}
+        wanted = {_topic(alarm): alarm for alarm in alarms}
         known = {row[0] for row in self._read("SELECT topic FROM alarms WHERE project=?", project)}
         new = {topic: alarm for topic, alarm in wanted.items() if topic not in known}
         if known != wanted.keys():
@@ -140,6 +140,12 @@ class GuardHistory:
                 rows = [(project, topic, now, msgspec.json.encode(new[topic])) for topic in new]
                 connection.executemany("REPLACE INTO alarms VALUES (?,?,?,?)", rows)
         return list(new.values())
+
+    def dismiss(self, alarms: Iterable[Notice]) -> None:
+        """Make alarms too old to be shown. If they were deleted, a review would raise them."""
+        rows = [(alarm.project, _topic(alarm)) for alarm in alarms]
+        with self._transaction() as connection:
+            connection.executemany("UPDATE alarms SET since=0 WHERE project=? AND topic=?", rows)
 
     def alarms(self, since: float) -> list[Notice]:
         """Return the alarms that were raised after a time, newest first."""
@@ -171,6 +177,10 @@ class GuardHistory:
                     yield connection
             except sqlite3.Error as error:
                 raise handle_sqlite_error(error, self._path) from None
+
+
+def _topic(alarm: Notice) -> str:
+    return f"{alarm.kind} {alarm.version}"
 
 
 def add_ruling(databases: Databases, ruling: dict[str, Any]) -> None:

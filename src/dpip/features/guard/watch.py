@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.base.errors import UsageError
 from dpip.features.guard.alarms import age_unknown, malware_served
 from dpip.features.guard.environments import installations, installed
 from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, short_line, version_of
@@ -135,6 +136,23 @@ class Watch:
     def alarms(self) -> list[Notice]:
         """Return the current alarms, newest first."""
         return self.history.alarms(self._guard.now() - ALARM_AGE)
+
+    def dismiss(self, subjects: Sequence[Subject]) -> list[Notice]:
+        """Dismiss the alarms about subjects, or all without any, and return them.
+
+        Raises UsageError, and dismisses none, if a subject has no alarm.
+        """
+        current = self.alarms()
+        found = [] if subjects else current
+        for subject in subjects:
+            about = [a for a in current if a.project == subject.name and subject.covers(a.version)]
+            if not about:
+                raise UsageError(f"there is no alarm about {subject}", hint="see `dpip status`")
+            found += [alarm for alarm in about if alarm not in found]
+        self.history.dismiss(found)
+        for alarm in found:
+            log.warning("alarm dismissed: %s", alarm.message)
+        return found
 
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""

@@ -18,7 +18,7 @@ from cachetools import LRUCache
 from dpip.base.errors import DpipError
 from dpip.features.guard.rules import DAY, moment
 from dpip.features.team.membership import INTERVAL
-from dpip.features.team.protocol import HOLD
+from dpip.features.team.protocol import HOLD, MemberReport
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,10 +31,19 @@ MAX_AGE = 30 * DAY
 """Seconds after which a silent member is forgotten at the next start."""
 SAVE_INTERVAL = 60.0
 _MARK = "members"
+_DETAILS_MARK = "details of members"
 PATIENCE = INTERVAL + 10
 """Seconds in which a member that is connected asks for the rules."""
 CHECK_INTERVAL = 0.1
 """Seconds between comparisons of the rules, which have many sources, while members wait."""
+
+
+class Contact(msgspec.Struct, frozen=True):
+    """When a member last asked (epoch), the serial of the rules that it had, and its report."""
+
+    at: float = 0.0
+    serial: int | None = None
+    report: MemberReport = MemberReport()
 
 
 @dataclass(eq=False)
@@ -61,6 +70,11 @@ class Members:
         self.waiting = 0
         """The number of members in `await_change`."""
         self._is_saved = True
+        self._details: dict[str, Contact] = {}
+        """What those in `_seen` have said about themselves."""
+        with contextlib.suppress(DpipError, msgspec.DecodeError):
+            details = catalog.get_mark(_DETAILS_MARK) or "{}"
+            self._details = msgspec.json.decode(details, type=dict[str, Contact])
         with contextlib.suppress(DpipError, msgspec.DecodeError):
             kept = msgspec.json.decode(catalog.get_mark(_MARK) or "{}", type=dict[str, float])
             self._seen.update({name: at for name, at in kept.items() if at > time.time() - MAX_AGE})
@@ -70,8 +84,24 @@ class Members:
         if not self._is_saved:
             self._is_saved = True
             text = msgspec.json.encode(dict(self._seen)).decode()
+            self._details = self.contacts()
+            details = msgspec.json.encode(self._details).decode()
             with contextlib.suppress(DpipError):  # as on a full disk; the next question tries again
+                await asyncio.wrap_future(self._catalog.set_mark(_DETAILS_MARK, details))
                 await asyncio.wrap_future(self._catalog.set_mark(_MARK, text))
+
+    def note(self, member: str, serial: int | None, report: MemberReport | None) -> None:
+        """Keep what a listed member says about itself. Without a report, its last one stays."""
+        if member in self._seen:
+            last = self._details.get(member, Contact())
+            self._details[member] = Contact(serial=serial, report=report or last.report)
+
+    def contacts(self) -> dict[str, Contact]:
+        """Return the last contact of each member."""
+        return {
+            name: msgspec.structs.replace(self._details.get(name, Contact()), at=at)
+            for name, at in self._seen.items()
+        }
 
     async def await_change(self, version: Callable[[], object]) -> None:
         """Return when `version()` changes, at a new question, or after HOLD seconds."""

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from dpip.base.timeouts import Timeouts
     from dpip.features.guard.watch import Holding
     from dpip.features.team.client import TeamClient
-    from dpip.features.team.protocol import Answer
+    from dpip.features.team.protocol import Answer, MemberReport
     from dpip.features.team.stored_rules import Teams
 
 log = logging.getLogger(__name__)
@@ -81,7 +81,10 @@ def keep_rules(teams: Teams, invitation: Invitation, answer: RulesAnswer) -> Tea
 
 
 class Membership:
-    """`apply` puts the rules in `teams` in force. `copies` answers the team's `who-has`."""
+    """`apply` puts the rules in `teams` in force. `copies` answers the team's `who-has`.
+
+    `report` returns what the team's node shows about this member.
+    """
 
     def __init__(
         self,
@@ -91,8 +94,10 @@ class Membership:
         copies: Callable[[Subject], Awaitable[list[Holding]]],
         machine: str,
         *,
+        report: Callable[[], MemberReport],
         timeouts: Timeouts,
     ) -> None:
+        self._report = report
         self._timeouts = timeouts
         self._copies = copies
         self._machine = machine
@@ -209,7 +214,8 @@ class Membership:
         answer: Answer | None = news
         # News counts only if it is newer: another question may have overtaken the open one.
         if news is None or kept is None or news.serial <= kept.serial:
-            answer = await self._client.ask(AskRules(kept.serial if kept else None, self._machine))
+            question = AskRules(kept.serial if kept else None, self._machine, self._report())
+            answer = await self._client.ask(question)
         if isinstance(answer, RulesAnswer):
             await asyncio.to_thread(keep_rules, self._teams, self._client.invitation, answer)
             await self._apply()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import zlib
 from functools import lru_cache
 from hashlib import sha256
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 
@@ -32,6 +32,14 @@ MAX_UNPACKED = 2**28
 _PURPOSE = b"dpip-team\n"
 
 
+class MemberReport(msgspec.Struct, frozen=True):
+    """What a member says about itself: its dpip, and the bytes of this month (`overview.py`)."""
+
+    version: Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Za-z.+!_-]{0,64}\Z")] = ""
+    saved_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**56)] = 0
+    upstream_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**56)] = 0
+
+
 class AskKey(msgspec.Struct, tag=True):
     """Asked without a token, which goes only to a node that has shown its key. Gets `Nothing`."""
 
@@ -39,11 +47,12 @@ class AskKey(msgspec.Struct, tag=True):
 class AskRules(msgspec.Struct, tag=True):
     """Gets `RulesAnswer`, or if their serial is `known`, `CopiesWanted` or `Nothing`.
 
-    A member's node names its `machine`, for `dpip rules who-has`.
+    A member's node names its `machine` and adds a `report`, for `who-has` and `dpip team`.
     """
 
     known: int | None = None
     machine: str = ""
+    report: MemberReport | None = None
 
 
 class AwaitNews(msgspec.Struct, tag=True):

@@ -108,6 +108,8 @@ class TeamServer:
             return Nothing()
         version = self._version()
         rules, wanted = await self._rules(), members.wanted_from(member) if question.machine else []
+        report = question.report if isinstance(question, protocol.AskRules) else None
+        members.note(member, question.known, report)
         if isinstance(question, protocol.AwaitNews):
             if members.waiting >= self._max_waiting:
                 return CannotAnswer("too many members are waiting")
@@ -165,6 +167,10 @@ class TeamServer:
         # A client certificate or a VPN may protect the index. The member then shares as little.
         has_login = self._index.is_restricted()
         return PageAnswer(msgspec.structs.replace(stored, headers=headers, has_login=has_login))
+
+    async def serial(self) -> int:
+        """Return the serial of the rules that members get now."""
+        return (await self._rules()).serial
 
     def _version(self) -> tuple[Routes, int]:
         return self._index.routes(), self._guard.policy.version

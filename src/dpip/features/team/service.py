@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import time
 from dataclasses import replace
+from datetime import UTC, datetime
+from functools import cached_property
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
@@ -15,11 +18,21 @@ from dpip.base.handlers.requests import POST
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
-from dpip.features.guard.rules import Subject
+from dpip.features.guard.rules import Subject, short_line
+from dpip.features.guard.summary import RuleSummary
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.team import protocol
 from dpip.features.team.client import TeamClient
 from dpip.features.team.members import SAVE_INTERVAL, Members
 from dpip.features.team.membership import Membership
+from dpip.features.team.overview import (
+    Member,
+    TeamOverview,
+    about_members,
+    members_of,
+    own_report,
+    savings_of,
+)
 from dpip.features.team.server import TeamServer
 from dpip.features.team.sources import TeamIndex, TeamSource
 from dpip.features.team.stored_rules import Teams
@@ -80,7 +93,12 @@ class TeamService(Service, Explainer):
         self.routes = [
             Route(protocol.PATH, POST, Access.OWN_LOGIN, self._server, refuses_logins=True)
         ]
-        self.questions: Operations = {"team": self.status, "who_has": self.who_has}
+        self.questions: Operations = {
+            "team": self.status,
+            "who_has": self.who_has,
+            "members": self.about_members,
+            "team_overview": self.current_overview,
+        }
         self.index: TeamIndex | None = None
         self.membership: Membership | None = None
         self.page_sources: list[NamedSource] = []
@@ -99,6 +117,7 @@ class TeamService(Service, Explainer):
             self._apply_rules,
             self.holdings_for_team,
             _machine(settings),
+            report=lambda: own_report(core.traffic.this_month(time.time())),
             timeouts=settings.timeouts,
         )
         self.page_sources.append(NamedSource(TEAM, index, PAGE_POLICY, files=index, url=index.url))
@@ -131,8 +150,47 @@ class TeamService(Service, Explainer):
         """Return what commands say about the team (`status.py`); None if this is no member."""
         if self.membership is None:
             return None
+        return await self._with_details(await self.membership.status())
+
+    async def _with_details(self, described: dict[str, Any]) -> dict[str, Any]:
         overridden = await asyncio.to_thread(self._core.stored.state.overridden)
-        return await self.membership.status() | {"overridden": overridden}
+        name = short_line(self._guard.policy.team.name)
+        return described | {"name": name, "overridden": overridden}
+
+    async def listed_members(self) -> list[Member]:
+        """Return the machines that have asked this node for the rules."""
+        if not (contacts := self.members.contacts()):
+            # A node without members need not put its rules together.
+            return []
+        tokens = await asyncio.to_thread(PrivatePackages(self._core.stored.state).tokens)
+        now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+        valid = {token.name for token in tokens if token.expires is None or token.expires > now}
+        return members_of(contacts, await self._team_server.serial(), valid, time.time())
+
+    async def about_members(self) -> str | None:
+        """Return the members in one line, for `dpip status`; None without any."""
+        members = await self.listed_members()
+        return about_members(members) if members else None
+
+    async def overview(self) -> TeamOverview:
+        """Return all that this node knows of its team. No other node is asked."""
+        core, members = self._core, await self.listed_members()
+        member_of = None
+        if self.membership is not None:
+            member_of = await self._with_details(self.membership.describe())
+        return TeamOverview(
+            member_of=member_of,
+            members=members,
+            savings=savings_of(core.traffic.this_month(time.time()), members),
+            rules=RuleSummary.of(self._guard.policy, core.index.routes().patterns()),
+            public_hosts=core.defaults.public_hosts.entries,
+        )
+
+    async def current_overview(self) -> TeamOverview:
+        """Return `overview`; on a member, after it has asked for the rules."""
+        if self.membership is not None:
+            await self.membership.refresh()
+        return await self.overview()
 
     async def holdings_for_team(self, subject: Subject) -> list[Holding]:
         """Return the copies that the team may know of: not those of this home's own names."""
@@ -171,7 +229,11 @@ class TeamService(Service, Explainer):
         return refusal
 
     def _server(self, _: View) -> Endpoint:
-        return TeamServer(self._core, self._guard, self.members, self._key).answer
+        return self._team_server.answer
+
+    @cached_property
+    def _team_server(self) -> TeamServer:
+        return TeamServer(self._core, self._guard, self.members, self._key)
 
 
 def _machine(settings: Settings) -> str:

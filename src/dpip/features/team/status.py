@@ -59,13 +59,16 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
 
 
 def team_facts(admin: Admin) -> dict[str, Any]:
-    """Ask a node about its team, for `dpip status`. `team` is None if it has none."""
-    return {"team": admin.get("team")}
+    """Ask a node about its team, for `dpip status`. `team` and `members` may be None."""
+    return {"team": admin.get("team"), "members": admin.get("members")}
 
 
 def status_lines(facts: dict[str, Any]) -> list[str]:
     """Return the lines of `dpip status` about the team."""
-    return team_lines(facts["team"]) if facts.get("team") else []
+    lines = team_lines(facts["team"]) if facts.get("team") else []
+    if members := facts.get("members"):
+        lines.append(f"members: {members} (see `dpip team`)")
+    return lines
 
 
 def examine_team(settings: Settings) -> DoctorReport:

@@ -49,7 +49,7 @@ PROTECTION = {
 }
 NO_STORE = {"cache-control": "no-store"}
 STATIC = {"app.js": "text/javascript", "icon.svg": "image/svg+xml"}
-LIVE_PAGES = frozenset({"", "network", "mirror"})
+LIVE_PAGES = frozenset({"", "network", "members", "mirror"})
 UPDATE_INTERVAL = 2.0
 MAX_STREAMS = 16
 """Event streams for readers; everybody else has as many, and cannot use up those of readers."""
@@ -131,6 +131,9 @@ class WebPages:
                 view = await views.project(visitor, self._own_url(request), name, *version)
             case ["network", *peer] if len(peer) <= 1:
                 view = await views.network(visitor, *peer)
+            case ["members"]:
+                # Members post their questions to /team/.
+                view = await views.team(visitor)
             case ["mirror"]:
                 view = await views.mirror(visitor)
             case ["sign-in"]:

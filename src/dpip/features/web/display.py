@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base.units import counted, format_size
+from dpip.base.units import counted, format_ago, format_size
 from dpip.cache.files.traffic import HOUR
+from dpip.features.guard.rules import issuer_name, moment
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -91,19 +92,12 @@ def axis_top(value: int) -> int:
     return next(step * power for step in (1, 2, 3, 4, 6, 8, 10) if step * power >= value)
 
 
-def ago(moment: float) -> str:
-    """Return a past time as in "3 hours ago"."""
-    seconds = time.time() - moment
-    for length, unit in ((24 * HOUR, "day"), (HOUR, "hour"), (60, "minute")):
-        if seconds >= length:
-            return f"{counted(int(seconds // length), unit)} ago"
-    return "just now"
-
-
 FILTERS: dict[str, Callable[..., Any]] = {
-    "ago": ago,
+    "ago": format_ago,
     "axis_top": axis_top,
     "counted": counted,
+    "issuer": issuer_name,
+    "moment": moment,
     "number": "{:,}".format,
     "origin": lambda origin: _ORIGINS.get(origin, origin),
     "percent": lambda part, whole: round(100 * part / whole, 1) if whole else 0,

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
 
 WEB_PATHS = (
-    *("", "search", "project", "network", "mirror"),
+    *("", "search", "project", "network", "members", "mirror"),
     *("sign-in", "events", "static", "uv.toml", "uv.sh"),
 )
 
@@ -44,7 +44,7 @@ class WebService(Service):
             peers=peers,
             identify=partial(identify, core.access, core.owner),
             maintenance=core.maintenance,
-            membership=team.membership,
+            team=team,
             defaults=core.defaults,
             stop=core.stop,
         )

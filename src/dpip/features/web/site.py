@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.traffic import Traffic
     from dpip.features.guard.service import GuardService
     from dpip.features.peers.service import PeersService
-    from dpip.features.team.membership import Membership
+    from dpip.features.team.service import TeamService
     from dpip.features.web.visitors import Visitor
     from dpip.node.index import Index
     from dpip.node.maintenance.schedule import StoreMaintenance
@@ -35,9 +35,9 @@ class WebSite:
     guard: GuardService
     traffic: Traffic
     peers: PeersService
+    team: TeamService
     identify: Callable[[Request], Visitor]
     maintenance: StoreMaintenance
     defaults: DefaultIndexes
     stop: asyncio.Event
     """Ends the event streams, for which a server that stops would wait."""
-    membership: Membership | None = None

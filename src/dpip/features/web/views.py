@@ -18,6 +18,7 @@ from dpip.client.setup import uv_values, uv_variables
 from dpip.client.shell_files import script_lines
 from dpip.features.guard.rules import WITHHELD
 from dpip.features.mirror.sync import queue
+from dpip.features.team.overview import about_members
 from dpip.features.team.status import rules_age
 from dpip.features.web.display import plot_week
 from dpip.features.web.network import PeerView, arrange, read_peers
@@ -44,6 +45,8 @@ View = tuple[str, dict[str, Any]]
 """The name of a template, and its values."""
 PAGE_SIZE = 40
 MAX_QUERY = 100
+MAX_ROWS = 500
+"""Members, or rules of one kind, on the page about the team."""
 COUNT_PAUSE = 50
 """Counting a mirror's files scans the catalog; the result is kept this many times as long."""
 
@@ -82,11 +85,13 @@ class Views:
         values["uv_files"] = await self.run(_uv_files, url, site.defaults.public_hosts)
         values["first_uv"] = FIRST_UV_TEXT
         if visitor.is_reader:
-            recent, alarms = [], []
-            team = site.membership.describe() if site.membership else None
+            recent, alarms, members = [], [], []
+            team = site.team.membership.describe() if site.team.membership else None
             # The page must also open on a damaged home: it says what is wrong.
             with suppress(DpipError):
                 alarms = await self.run(site.guard.watch.alarms)
+            with suppress(DpipError):
+                members = await site.team.listed_members()
             with suppress(DpipError):
                 await self._update_index(self._timeouts.web_search / 20)
                 recent = await self.run(self._search.recent, self._visible(visitor), 6)
@@ -94,6 +99,8 @@ class Views:
                 "recent": recent,
                 "alarms": alarms,
                 "team": team and {**team, "rules": rules_age(team)},
+                "members": sum(member.is_invited for member in members),
+                "about_members": about_members(members),
                 "week": plot_week(site.traffic.hours, time.time()),
                 "savings": site.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
@@ -171,6 +178,13 @@ class Views:
             "upstream_fails": site.index.upstream.health.failure is not None,
             "week": plot_week(site.traffic.hours, time.time()),
         }
+
+    async def team(self, visitor: Visitor) -> View:
+        """Show the members of this node, the team that it has joined, and all rules."""
+        visitor.require_reader()
+        team = await self._site.team.overview()
+        age = rules_age(team.member_of) if team.member_of else ""
+        return "team", {"team": team, "rules_age": age, "most": MAX_ROWS}
 
     async def mirror(self, visitor: Visitor) -> View:
         """Show how complete the mirror is, and what fails."""

@@ -35,8 +35,8 @@ class Visitor:
     """The permissions of one request.
 
     Everybody sees public packages, and whether the node is ready. Readers also see private packages
-    and the node's activity: traffic, alarms, peers. The owner also sees details of problems.
-    If upstream needs a login, only readers are admitted to any package.
+    and the node's activity: traffic, alarms, peers, members and rules. The owner also sees details
+    of problems. If upstream needs a login, only readers are admitted to any package.
     """
 
     is_reader: bool

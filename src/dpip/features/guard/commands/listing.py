@@ -1,8 +1,7 @@
-"""`dpip rules` and `dpip rules list`: the blocks and exceptions that apply in a home."""
+"""`dpip rules` and `dpip rules list`: the rules that apply in a home."""
 
 from __future__ import annotations
 
-import time
 from contextlib import closing
 from typing import TYPE_CHECKING
 
@@ -13,6 +12,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import print_result
 from dpip.features.guard.policy import GuardPolicy, describe
 from dpip.features.guard.rules import moment
+from dpip.features.guard.summary import RuleSummary
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
     actions = parser.add_subparsers(dest="action", metavar="COMMAND")
-    listing = actions.add_parser("list", help="List blocks and exceptions (default)")
+    listing = actions.add_parser("list", help="List blocks, exceptions and other rules (default)")
     for each in (parser, listing):
         each.add_argument("--log", action="store_true", help="Also list the rules that have ended")
     add_home(parser, listing)
@@ -33,9 +33,12 @@ def run(args: argparse.Namespace) -> int:
     """Print the rules; returns the exit code."""
     loaded = settings.load()
     with Databases(loaded.home) as opened, closing(GuardPolicy(loaded, opened.state)) as policy:
-        allowed = [each for each in policy.rulings if (each.until or 0) > time.time()]
-        found = policy.log.entries() if args.log else [*policy.blocks, *allowed]
-    lines = [f"{moment(each.at)}  {describe(each)}" for each in found]
-    lines = lines or ["No blocks or exceptions."]
+        summary = RuleSummary.of(policy, opened.state.routing_table())
+        found = policy.log.entries() if args.log else [*summary.blocks, *summary.exceptions]
+    if args.log:
+        lines = [f"{moment(each.at)}  {describe(each)}" for each in found]
+        lines = lines or ["No blocks or exceptions."]
+    else:
+        lines = summary.lines()
     print_result(msgspec.to_builtins(found), *lines, as_json=args.json, is_prose=True)
     return 0

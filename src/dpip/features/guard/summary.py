@@ -1,0 +1,99 @@
+"""All rules of a home as one value, for `dpip rules`, `dpip team` and the web page."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.http.urls import without_credentials
+from dpip.base.units import counted, format_days
+from dpip.features.guard.policy import describe
+from dpip.features.guard.rules import Ruling, moment, short_line
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from dpip.features.guard.policy import GuardPolicy
+
+_SOURCES = {
+    PRIVATE: "private",
+    TEAM: "from the team's node",
+    DEFAULT_SOURCE: "from upstream",
+}
+
+
+class CooldownRule(msgspec.Struct, frozen=True):
+    """A cooldown of this home, or of the team that it is a member of."""
+
+    seconds: float
+    exceptions: tuple[str, ...]
+    is_of_team: bool
+
+    @property
+    def text(self) -> str:
+        """Such as "3 days, except for acme-*"."""
+        exceptions = f", except for {', '.join(self.exceptions)}" if self.exceptions else ""
+        of_team = " (set by the team's node)" if self.is_of_team else ""
+        return short_line(f"{format_days(self.seconds)}{exceptions}") + of_team
+
+
+class RuleSummary(msgspec.Struct, frozen=True):
+    """The rules in force. `routes` has the source of each name or pattern, without logins.
+
+    `malware_feeds` counts the home's own feeds, `team_malware` the projects that its team knows as
+    malware.
+    """
+
+    blocks: list[Ruling]
+    exceptions: list[Ruling]
+    cooldowns: list[CooldownRule]
+    routes: dict[str, str]
+    malware_feeds: int
+    team_malware: int
+
+    @classmethod
+    def of(cls, policy: GuardPolicy, routes: Mapping[str, str]) -> RuleSummary:
+        """Collect the rules of a policy and of a routing table."""
+        own, team = policy.cooldown, policy.team
+        cooldowns = [
+            CooldownRule(own.seconds, own.exceptions_without_logins(), is_of_team=False),
+            CooldownRule(team.cooldown, team.cooldown_exceptions, is_of_team=True),
+        ]
+        return cls(
+            blocks=policy.blocks,
+            exceptions=[each for each in policy.rulings if (each.until or 0) > time.time()],
+            cooldowns=[each for each in cooldowns if each.seconds],
+            routes={pattern: without_credentials(routes[pattern]) for pattern in sorted(routes)},
+            malware_feeds=policy.feed_count,
+            team_malware=len(team.malicious),
+        )
+
+    def routes_by_source(self, *, with_urls: bool = True) -> dict[str, list[str]]:
+        """Return the patterns by their source, in words. The path of an index may be a secret."""
+        found: dict[str, list[str]] = {}
+        for pattern, source in self.routes.items():
+            of_index = f"from {source if with_urls else 'another index'}"
+            found.setdefault(_SOURCES.get(source, of_index), []).append(pattern)
+        return found
+
+    @property
+    def malware(self) -> str:
+        """What is known of malware, in words; empty if nothing."""
+        parts = [f"refused by {counted(self.malware_feeds, 'feed')}"] if self.malware_feeds else []
+        if self.team_malware:
+            parts.append(f"{counted(self.team_malware, 'project')} known to the team's node")
+        return "; ".join(parts)
+
+    def lines(self) -> list[str]:
+        """Return a line for each ruling, then the rules of other kinds, as far as there are any."""
+        rulings = (*self.blocks, *self.exceptions)
+        lines = [f"{moment(each.at)}  {describe(each)}" for each in rulings]
+        lines = lines or ["No blocks or exceptions."]
+        lines += [f"cooldown: {each.text}" for each in self.cooldowns]
+        lines += [f"malware: {self.malware}"] if self.malware else []
+        for source, patterns in self.routes_by_source().items():
+            lines.append(f"{source}: {', '.join(patterns)}")
+        return lines

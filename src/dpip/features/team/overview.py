@@ -1,0 +1,122 @@
+"""What a node shows of its team, in `dpip team` and on the web page. Pure.
+
+Each byte that the internet has not had to send is counted once. A member counts what it had itself,
+or got from a peer. What it got from the team's node, that node counts: as saved if it had the file.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip import __version__
+from dpip.base.units import counted, format_size
+from dpip.features.guard.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
+from dpip.features.team.protocol import MemberReport
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping, Sequence
+
+    from dpip.features.team.members import Contact
+
+
+class Member(msgspec.Struct, frozen=True):
+    """A machine as the team's node knows it. All but the first three fields are its own word.
+
+    `last_contact` is in seconds since the epoch. `is_invited` is false once its invitation has
+    expired or was revoked. The bytes are those of this month.
+    """
+
+    invitation: str
+    is_invited: bool
+    last_contact: float
+    machine: str
+    version: str
+    has_current_rules: bool
+    saved_bytes: int
+    upstream_bytes: int
+
+    @property
+    def state(self) -> str:
+        """Whether the rules reach it, in words."""
+        if not self.is_invited:
+            return "invitation ended"
+        return "current" if self.has_current_rules else "outdated"
+
+
+class TeamSavings(msgspec.Struct, frozen=True):
+    """Bytes of this month, in UTC. `percent` is None before the first download."""
+
+    saved_bytes: int
+    upstream_bytes: int
+    percent: int | None
+
+    @property
+    def text(self) -> str:
+        """The same in words."""
+        if self.percent is None:
+            return "no downloads this month"
+        saved, rest = format_size(self.saved_bytes), format_size(self.upstream_bytes)
+        return f"{saved} saved this month ({self.percent} %); {rest} came from upstream"
+
+
+class TeamOverview(msgspec.Struct, frozen=True):
+    """`member_of` is as in `Membership.describe`, or None. A node may have members as well."""
+
+    member_of: dict[str, Any] | None
+    members: list[Member]
+    savings: TeamSavings
+    rules: RuleSummary
+    public_hosts: tuple[str, ...]
+
+
+def own_report(counters: Mapping[str, int]) -> MemberReport:
+    """Return what a node says about itself, given `Traffic.this_month`."""
+    saved = counters["cache"] + counters["peers"] - counters["team"]
+    return MemberReport(__version__, saved, counters["upstream"])
+
+
+def members_of(
+    contacts: Mapping[str, Contact], serial: int, invitations: Collection[str], now: float
+) -> list[Member]:
+    """Return the members, first those that lack the rules with `serial`, last the uninvited."""
+    found = []
+    for label, contact in contacts.items():
+        invitation, _, machine = label.partition(", ")
+        report = contact.report
+        # Its counters are those of the month in which it has reported them.
+        is_of_this_month = time.gmtime(contact.at)[:2] == time.gmtime(now)[:2]
+        member = Member(
+            invitation=invitation,
+            is_invited=any(label.startswith(f"{name}, ") for name in invitations),
+            last_contact=contact.at,
+            machine=machine,
+            version=report.version,
+            has_current_rules=contact.serial == serial,
+            saved_bytes=report.saved_bytes if is_of_this_month else 0,
+            upstream_bytes=report.upstream_bytes if is_of_this_month else 0,
+        )
+        found.append(member)
+    found.sort(key=lambda each: (each.invitation, each.machine))
+    return sorted(found, key=lambda each: (not each.is_invited, each.has_current_rules))
+
+
+def savings_of(counters: Mapping[str, int], members: Sequence[Member]) -> TeamSavings:
+    """Return what a node with these counters has saved, together with its members."""
+    saved = counters["cache"] + counters["peers"] + sum(each.saved_bytes for each in members)
+    upstream = counters["upstream"] + sum(each.upstream_bytes for each in members)
+    return TeamSavings(
+        saved, upstream, 100 * saved // (saved + upstream) if saved + upstream else None
+    )
+
+
+def about_members(members: Sequence[Member]) -> str:
+    """Return how many members have the rules, as in "3 machines, 1 without the current rules"."""
+    invited = [each for each in members if each.is_invited]
+    if not invited:
+        return "none" if not members else "none with a valid invitation"
+    behind = sum(not each.has_current_rules for each in invited)
+    rules = f"{behind:,} without" if behind else "with" if len(invited) == 1 else "all with"
+    return f"{counted(len(invited), 'machine')}, {rules} the current rules"
