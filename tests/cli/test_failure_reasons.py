@@ -16,6 +16,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from dpip.base.errors import UsageError
 from dpip.client import control
 from dpip.client.failure import failure_reason
+from dpip.client.proxy_report import OWN_NODE, ProxyReport
 
 pytestmark = pytest.mark.process
 
@@ -140,3 +141,11 @@ def test_without_the_node(environ: dict[str, str], index: FixtureIndex) -> None:
     show = [sys.executable, "-c", "import os; print(os.environ['PIP_INDEX_URL'])"]
     assert dpip("run", "--no-node", "--", *show, **environ).stdout.strip() == index.url
     assert dpip("download", "--no-node", "demo", **environ).returncode == 0
+
+
+def test_stored_pages_are_explained_without_blaming_the_node_or_a_lock() -> None:
+    [of_node] = ProxyReport(stale={OWN_NODE}).lines()
+    assert of_node.startswith("warning: the node could not ask its index or its team")
+    [locked] = ProxyReport(stale={"index.example"}, is_locked=True).lines()
+    assert locked.startswith("note: index.example not reached")
+    assert "newer releases" not in locked

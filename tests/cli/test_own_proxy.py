@@ -87,7 +87,7 @@ def test_resolve_says_that_it_has_used_stored_pages(world: World) -> None:
     assert "not reached" not in dpip("resolve", "bulb", *world.options).stderr
     done = dpip("resolve", "bulb", "--upgrade", "--proxy", "127.0.0.1:9")
     assert done.stdout == "bulb==1.0\n"
-    assert f"warning: {COMPANY} not reached; stored pages were used" in done.stderr
+    assert f"warning: {COMPANY} not reached, so dpip used what it had stored" in done.stderr
     assert "not reached" not in dpip("resolve", "bulb", "--offline", *world.options).stderr
 
 

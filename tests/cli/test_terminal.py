@@ -100,6 +100,17 @@ def test_messages_are_wrapped_between_words(monkeypatch: pytest.MonkeyPatch) -> 
     assert screen.visible() == [f"hint: {words}".strip(), "  `dpip node start` or", f"  {url}"]
 
 
+@pytest.mark.parametrize("start", ["dpip: ", "dpip: not cached: ", "dpip: alarm: ", "note: "])
+def test_lines_without_an_error_are_wrapped_too(
+    start: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    screen = attach(monkeypatch)
+    sys.stderr.write(f"{start}{'unbroken ' * 12}\n")
+    first, second = screen.visible()
+    assert first.endswith(" unbroken")
+    assert second.startswith("  unbroken ")
+
+
 def test_tables_and_bars_show_text_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     screen = attach(monkeypatch)
     print_result(None, as_json=False, table=Table(("name",), [(HOSTILE,)]))

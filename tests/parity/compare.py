@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 EXPLANATIONS = {
-    "outage": "stale|outage|does not answer|not reached|offline",
-    "offline": "offline|not reached",
+    "outage": "stale|outage|does not answer|not reached|could not ask|offline",
+    "offline": "offline|not reached|could not ask",
     "rule": "cooldown|block|route",
     "forged": "hash mismatch",
     "uncached": "uncached|not cached|without the cache",

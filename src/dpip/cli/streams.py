@@ -9,6 +9,7 @@ Every command imports this module, so it imports nothing until there is somethin
 
 from __future__ import annotations
 
+import os
 import sys
 
 from dpip.cli.text import printable_lines
@@ -55,12 +56,22 @@ class TerminalStream:
 
     def _write(self, text: str) -> None:
         text = printable_lines(text)
-        if any(label in text for label in LABELS):
+        if any(label in text for label in LABELS) or self._needs_wrapping(text):
             from dpip.cli import terminal  # noqa: PLC0415 - slow
 
             terminal.write_labelled(self.raw, text, LABELS)
         else:
             self.raw.write(text)
+
+    def _needs_wrapping(self, text: str) -> bool:
+        """Return whether a line of dpip's is too long. Most fit, and need not wait for rich."""
+        lines = [line for line in text.split("\n") if line.startswith("dpip: ")]
+        try:
+            return any(
+                len(line) > os.get_terminal_size(self.raw.fileno()).columns for line in lines
+            )
+        except (OSError, ValueError):
+            return True
 
 
 def guarded(stream: Any) -> Any:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
 _LABEL = re.compile(r"(?m)^ *(?:dpip[\w -]*: )?(\w+:)(?= |$)")
-_MESSAGE = re.compile(r"(?m)^(?:dpip[\w -]*: )?(?:error|warning|hint): .*(?:\n  .*)*")
+_MESSAGE = re.compile(r"(?m)^(?:dpip[\w -]*|error|warning|hint|note): .*(?:\n  .*)*")
 """A message for people, with the indented lines that belong to it."""
 _RATE_PERIOD = 5.0
 """Seconds over which a rate is averaged."""

@@ -65,7 +65,7 @@ from dpip.client.locked_hashes import LockedHashes
 from dpip.client.named_files import NamedFile, NamedFiles
 from dpip.client.processes import package_tool
 from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
-from dpip.client.proxy_report import ProxyReport
+from dpip.client.proxy_report import OWN_NODE, ProxyReport
 from dpip.simple.names import normalize, project_from_filename
 
 if TYPE_CHECKING:
@@ -484,7 +484,8 @@ class _Requests:
     ) -> None:
         """Note which archives and indexes the command uses, and what the user must be told."""
         proxy = self._proxy
-        _note(proxy.report, place, response)
+        host = OWN_NODE if place == origin(proxy.node.url) else place[1]
+        _note(proxy.report, host, response)
         name = unquote(path.partition("?")[0].rpartition("/")[2])
         if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
             proxy.report.archives.add(name)
@@ -605,10 +606,10 @@ def _split(target: str) -> tuple[Origin, str]:
     return origin(target), url._replace(scheme="", netloc="").geturl() or "/"
 
 
-def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
+def _note(report: ProxyReport, host: str, response: ResponseStart) -> None:
     """Add what the node says in a response."""
     if b"x-dpip-stale" in response.headers:
-        report.stale.add(place[1])
+        report.stale.add(host)
     notes = {
         WITHHELD_RELEASES: report.withheld,
         ROUTED: report.routed,

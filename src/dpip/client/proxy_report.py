@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 
 MAX_NAMED = 5
 """Hosts or releases in one line."""
+OWN_NODE = "the node"
+"""Stands for the host of a tool that has asked the node's own index, as after `dpip setup`."""
 
 
 @dataclass
@@ -15,7 +17,7 @@ class ProxyReport:
     """What the proxy of a command has noted. Hosts are names, without a port."""
 
     stale: set[str] = field(default_factory=set)
-    """Hosts in whose place the node has sent stored pages."""
+    """Hosts in whose place the node has sent stored pages, or `OWN_NODE`."""
     older_pages: set[str] = field(default_factory=set)
     """Projects of which the index has sent an older page than the node has."""
     passed_through: set[str] = field(default_factory=set)
@@ -39,6 +41,8 @@ class ProxyReport:
     node_errors: set[str] = field(default_factory=set)
     """Why the node could not be reached."""
     has_rules: bool = False
+    is_locked: bool = False
+    """Whether the command has installed the versions of a lock file, and has chosen none."""
 
     def encode(self) -> bytes:
         """Return the notes, for another process."""
@@ -53,12 +57,7 @@ class ProxyReport:
 
     def lines(self, failure: str = "") -> list[str]:
         """Return a line for each kind of note. `failure` is why the command failed, if known."""
-        found = []
-        if self.stale:
-            found.append(
-                f"warning: {_named(self.stale)} not reached; stored pages were used, which may lack"
-                " newer releases"
-            )
+        found = self._about_stored_pages()
         if self.older_pages:
             found.append(
                 f"warning: the index has sent an older page of {_named(self.older_pages)} than"
@@ -89,6 +88,23 @@ class ProxyReport:
             return [*found, _named({min(self.node_errors)})]
         # If a rule is the reason, the failure says more about that.
         return [*found, failure] if failure else found + self._about_rules()
+
+    def _about_stored_pages(self) -> list[str]:
+        label, effect = "warning", "newer releases may exist"
+        if self.is_locked:
+            label, effect = "note", "the locked versions are not affected"
+        found = []
+        if hosts := self.stale - {OWN_NODE}:
+            found.append(
+                f"{label}: {_named(hosts)} not reached, so dpip used what it had stored; {effect}"
+            )
+        if OWN_NODE in self.stale:
+            # The node itself was reached. Its source is down or, like a team's node, refuses it.
+            found.append(
+                f"{label}: the node could not ask its index or its team for news, so it used what"
+                f" it had stored; {effect}. `dpip status` says why"
+            )
+        return found
 
     def _about_rules(self) -> list[str]:
         found = []

@@ -310,8 +310,9 @@ def test_default_index_is_followed_until_it_is_dropped(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(settings, "DEFAULT_INDEX_FILE", tmp_path / "default-index.txt")
-    assert "default index: none is shipped" in run(tmp_path, "doctor")
+    assert "published index" not in run(tmp_path, "doctor")
     settings.DEFAULT_INDEX_FILE.write_text(f"{DOMAIN}\n")
+    assert f"comes with the published index {DOMAIN}" in run(tmp_path, "doctor")
     assert ask(tmp_path, "doctor")["default_index"] == [DOMAIN]
     assert ask(tmp_path, "index", "list")[0]["name"] == DOMAIN
     run(tmp_path, "index", "remove", DOMAIN)

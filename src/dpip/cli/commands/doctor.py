@@ -97,8 +97,8 @@ def run(args: argparse.Namespace) -> int:
         lines.append(f"warning: {problem}")
     if advice := service.advice(config.home):
         lines.append(f"note:    {advice}")
-    shipped = ", ".join(settings.default_index())
-    lines.append(f"default index: {shipped or 'none is shipped with this build'}")
+    if shipped := ", ".join(settings.default_index()):
+        lines.append(f"note:    this build of dpip comes with the published index {shipped}")
     lines += [line for each in of_home for line in each.lines]
     lines += [*_plain(tools), *_through_dpip(findings)]
     lines += [line for each in of_folder for line in each.lines]

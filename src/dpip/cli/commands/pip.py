@@ -152,6 +152,7 @@ def run_through_node(
     if "--locked" in command or "--frozen" in command:
         # The note about followed indexes is a warning about the lock file, and uv has written none.
         report.followed.clear()
+        report.is_locked = code == 0
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     is_install = not {"install", "sync", "add"}.isdisjoint(command)
     if code == 0 and environ and is_install:

@@ -373,7 +373,10 @@ def _required_by(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
 
 def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Needs) -> Iterator[str]:
     """Yield why a tool that locks for all environments needs more than the pins for this one."""
-    reason = "there is no lock file, and other platforms or Pythons need"
+    reason = (
+        "there is no lock file, so the tool will first make one for all platforms and Pythons. For"
+        " that it needs {}, which was not fetched: lock the project, and prefetch again"
+    )
     wanted = [(each.requirement, "") for each in request.requirements]
     for pin in pins:
         wanted += [(each, extra) for each in pin.record.requires for extra in ("", *pin.extras)]
@@ -381,7 +384,7 @@ def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Need
         # Such as `colorama; os_name == "nt"` on Linux: `uv sync` makes a lock file first, and needs
         # the metadata of colorama for that.
         if matches_anywhere(each.marker, extra) and not request.target.matches(each.marker, extra):
-            yield f"{reason} {each.name}"
+            yield reason.format(each.name)
     with suppress(InvalidSpecifier):
         allowed = SpecifierSet(needs.universal or f">={request.target.python}")
         # The lock file must also hold for the oldest Python of the project, which a pin for this
@@ -389,7 +392,7 @@ def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Need
         versions = list(allowed.filter(f"3.{number}.99" for number in range(30)))[:1]
         for pin in pins:
             if not all(each in SpecifierSet(pin.record.requires_python) for each in versions):
-                yield f"{reason} an older {pin.name}"
+                yield reason.format(f"an older {pin.name}")
 
 
 def _choose(

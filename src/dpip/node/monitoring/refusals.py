@@ -242,11 +242,14 @@ class Refusals:
         elif refusal.error in _UNKNOWN and (rule := await self._excluded(name)) is not None:
             return rule
         elif refusal.error in _UNAVAILABLE and (failure := index.upstream.health.failure):
-            message = f"The upstream index does not answer. {failure.message}"[:LONGEST_TEXT]
+            message = f"The upstream index does not answer. {failure.message}"
             if name not in failure.message:
-                # The last request that failed was for another project.
-                message = f"Cannot get {name}. {message}"
-            refusal = replace(refusal, message=message)
+                # The last request that failed was for another project, whose URL would mislead.
+                cause = re.sub(r"^\S+://\S+ (cannot be fetched: )?", "", failure.message)
+                message = (
+                    f"Cannot get {name}. The upstream index does not answer. Last error: {cause}"
+                )
+            refusal = replace(refusal, message=message[:LONGEST_TEXT])
         for explainer in self._explainers:
             refusal = explainer.improve(refusal)
         return refusal
