@@ -39,6 +39,16 @@ def test_priority_of_environments(environ: dict[str, str], chosen: str) -> None:
     assert target_python(environ) == Path.cwd() / chosen / "bin" / "python"
 
 
+def test_a_pip_that_cannot_lock_is_replaced_for_that_command() -> None:
+    venv.create(".venv", symlinks=True)
+    [packages] = Path(".venv").glob("lib/*/site-packages")
+    (packages / "pip").mkdir()
+    (packages / "pip" / "__main__.py").touch()
+    python = str(Path(".venv/bin/python").absolute())
+    assert pip_command("list", ["list"], {}) == [python, "-m", "pip", "list"]
+    assert pip_command("lock", ["lock"], {})[1:] == ["-m", "pip", "--python", python, "lock"]
+
+
 def test_an_environment_without_pip() -> None:
     venv.create(".venv", symlinks=True)
     with FixtureIndex() as index:

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import PipMissing, environment_python, has_pip
+from dpip.base.http.pip_config import PipMissing, environment_python, has_pip, pip_of
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.files import user_id
 from dpip.base.system.places import environment_of, environment_program
@@ -73,10 +73,20 @@ def pip_command(
             ".venv is tracked by git, so it may have come with the repository",
             hint="activate it if you trust it, or create another one",
         )
-    if has_pip(python):
+    if name == "lock" and _cannot_lock(python):
+        # Debian 12 puts pip 23.0 into a new environment. dpip's own pip then works on it.
+        if _cannot_lock(environment_python({})):
+            raise PipMissing("`pip lock` needs pip 25.1 or later", hint="run `dpip install -U pip`")
+    elif has_pip(python):
         return [str(python), "-m", "pip", *arguments]
     _require_supported(python)
     return [str(environment_python({})), "-m", "pip", "--python", str(python), *arguments]
+
+
+def _cannot_lock(python: Path) -> bool:
+    """Return whether a Python has a pip from before `pip lock`."""
+    folder = pip_of(python)
+    return folder is not None and not (folder / "_internal/commands/lock.py").is_file()
 
 
 def pip_process(

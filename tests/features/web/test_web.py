@@ -26,9 +26,11 @@ from tests.simple.fixture_index import FixtureIndex
 
 from dpip.cache.files.traffic import HOUR, Traffic
 from dpip.features.web.application import MAX_STREAMS
+from dpip.features.web.commands import addresses
 from dpip.features.web.display import plot_week
 from dpip.features.web.markup import to_html
 from dpip.features.web.readme import ReadmeRenderer
+from dpip.settings import Settings
 from dpip.simple.archive_metadata import parse_metadata
 
 PUBLIC = release(
@@ -89,6 +91,10 @@ class TestRunningNode:
         assert "<script>alert" not in page
         assert "javascript:" not in page
         assert "Yanked: eats files" in text(running, "/project/pyyaml/5.0/")
+
+    def test_a_private_project_is_installed_with_a_token(self, running: LocalNode) -> None:
+        assert "-i http://__token__:TOKEN@127.0.0.1:" in text(running, "/project/acme-tool/")
+        assert "TOKEN" not in text(running, "/project/pyyaml/")
 
     def test_search(self, running: LocalNode) -> None:
         assert found(running, "YAM") == ["pyyaml"]
@@ -269,3 +275,10 @@ def test_traffic_is_counted_by_hour_and_survives_a_restart() -> None:
     week = plot_week(traffic.hours, now)
     assert [day.size for _, day in week.days] == [0, 0, 0, 0, 0, 8, 13]
     assert week.saved[-1] == week.total.saved == 17
+
+
+def test_the_link_to_a_server_has_an_address_that_a_browser_can_open(tmp_path: Path) -> None:
+    server, local = Settings(home=tmp_path, host="0.0.0.0"), "http://127.0.0.1:4747"
+    assert addresses(server, "http://0.0.0.0:4747") == (local, local)
+    named = replace(server, allowed_hosts=("packages.example",))
+    assert addresses(named, "http://0.0.0.0:4747") == (local, "http://packages.example:4747")

@@ -76,7 +76,7 @@ def run(args: argparse.Namespace) -> int:
 def _invite(args: argparse.Namespace) -> Result:
     loaded = settings.load()
     admin = control.admin(loaded.home)
-    url, key = (args.url or _own_url(loaded, admin.node.url)).rstrip("/"), admin.get("key")
+    url, key = (args.url or own_url(loaded, admin.node.url)).rstrip("/"), admin.get("key")
     try:
         Invitation.parse(Invitation(url, key, f"dpip-{'x' * 43}").text)
     except UsageError:
@@ -96,7 +96,7 @@ def _invite(args: argparse.Namespace) -> Result:
     return {"invitation": text, "id": token["id"], "expires": token["expires"]}, [text]
 
 
-def _own_url(loaded: Settings, listening: str) -> str:
+def own_url(loaded: Settings, listening: str) -> str:
     """Return the URL at which other machines most likely reach a node."""
     if loaded.public_url:
         return loaded.public_url

@@ -6,14 +6,18 @@ import json
 import sys
 import webbrowser
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.client import control
 from dpip.client.ipc.owner import Owner
+from dpip.features.team.commands import own_url
 
 if TYPE_CHECKING:
     import argparse
+
+    from dpip.settings import Settings
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -31,9 +35,22 @@ def run(args: argparse.Namespace) -> int:
     """Start the node if necessary and open its page; without a browser, print the link."""
     loaded = settings.load()
     node = control.ensure_running(loaded)
-    link = f"{node.url}/open?{Owner(loaded.home).ticket()}"
+    local, shown = addresses(loaded, node.url)
+    path = f"/open?{Owner(loaded.home).ticket()}"
     if args.json:
-        sys.stdout.write(json.dumps({"url": link}) + "\n")
-    elif args.print or not webbrowser.open(link):
-        sys.stdout.write(link + "\n")
+        sys.stdout.write(json.dumps({"url": shown + path}) + "\n")
+    elif args.print or not webbrowser.open(local + path):
+        sys.stdout.write(shown + path + "\n")
     return 0
+
+
+def addresses(loaded: Settings, listening: str) -> tuple[str, str]:
+    """Return the node's URL for a browser on this machine, and for one that may be elsewhere."""
+    parts = urlsplit(listening)
+    loopback = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(parts.hostname or "")
+    if loopback is None:
+        return listening, listening
+    # The address that stands for all interfaces is none that a browser can open.
+    local = f"{parts.scheme}://{loopback}:{parts.port}"
+    has_name = loaded.public_url or loaded.allowed_hosts
+    return local, own_url(loaded, listening).rstrip("/") if has_name else local
