@@ -20,7 +20,9 @@ KUBERNETES = ROOT / "deploy" / "kubernetes.yaml"
 SCHEMAS = {
     "compose.yaml": "compose-spec",
     "deploy/ci/github.yml": "github-workflows",
+    "deploy/ci/github-uv.yml": "github-workflows",
     "deploy/ci/gitlab.yml": "gitlab-ci",
+    "deploy/ci/gitlab-uv.yml": "gitlab-ci",
     ".github/workflows/release.yml": "github-workflows",
 }
 
@@ -69,24 +71,30 @@ def test_variables_are_settings(name: str) -> None:
     assert named <= set(settings.names())
 
 
-def test_jobs_install_as_the_tested_tutorial_does() -> None:
+@pytest.mark.parametrize("tool", ["", "-uv"])
+def test_jobs_install_as_the_tested_tutorial_does(tool: str) -> None:
     github, gitlab = (
-        YAML(typ="safe").load(ROOT / "deploy" / "ci" / name)
-        for name in ("github.yml", "gitlab.yml")
+        YAML(typ="safe").load(ROOT / "deploy" / "ci" / f"{name}{tool}.yml")
+        for name in ("github", "gitlab")
     )
-    commands = gitlab["test"]["before_script"][-1]
-    assert commands in [step.get("run") for step in github["jobs"]["test"]["steps"]]
+    # GitLab's image has no uv.
+    commands = re.sub(r"dpip install --target ~/uv .*\n", "", gitlab["test"]["before_script"][-1])
+    steps = github["jobs"]["test"]["steps"]
+    assert commands in [step.get("run") for step in steps]
     assert f"```sh\n{commands}```" in (TUTORIALS / "ci.md").read_text("utf-8")
+    [build] = [step for step in steps if "git clone" in step.get("run", "")]
+    assert build["if"] == "steps.tool.outputs.cache-hit != 'true'"
 
 
 @pytest.mark.parametrize(
-    "name", ["deploy/ci/github.yml", "deploy/ci/gitlab.yml", "docs/tutorials/ci.md"]
+    "name", [*(name for name in SCHEMAS if "/ci/" in name), "docs/tutorials/ci.md"]
 )
 def test_jobs_keep_keys_out_of_the_checkout_and_the_cache(name: str) -> None:
     text = (ROOT / name).read_text("utf-8")
     assert not re.search(r"DPIP_HOME.*(PWD|workspace|PROJECT_DIR)", text)
-    assert re.findall(r"dpip node backup (\S+)", text) == ["--packages-only"]
-    assert all("dpip-cache.tar" in cached for cached in re.findall(r"paths?: (.*)", text))
+    assert set(re.findall(r"dpip node backup (\S+)", text)) == {"--packages-only"}
+    cached = set(re.findall(r"paths?: (.*)", text))
+    assert cached <= {"~/dpip-cache.tar", "[dpip-cache.tar]", "~/dpip-tool"}
 
 
 def test_publishing_needs_no_stored_secret() -> None:
