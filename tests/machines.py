@@ -142,6 +142,7 @@ class Network:
             "HOME": str(home), "PATH": f"{self._folder / 'bin'}:{os.defpath}:/usr/sbin:/sbin",
             "PIP_NO_CACHE_DIR": "1", "PIP_DISABLE_PIP_VERSION_CHECK": "1", "UV_NO_CACHE": "1",
             "TMPDIR": str(temporary),
+            "BASH_ENV": str(home / ".bashrc"),  # each command runs as in a new terminal
         }  # fmt: skip
         pid = self._behind(pid) if behind_nat else pid
         subprocess.run(["nsenter", f"-t{pid}", "-u", "hostname", name], check=True)

@@ -80,7 +80,7 @@ def _invite(args: argparse.Namespace) -> Result:
         # with an invitation the node is no longer restarted for other ones.
         control.ensure_running(loaded)
     admin = control.admin(loaded.home)
-    url, key = (args.url or _own_url(loaded, admin.node.url)).rstrip("/"), admin.get("key")
+    url, key = (args.url or own_url(loaded, admin.node.url)).rstrip("/"), admin.get("key")
     try:
         Invitation.parse(Invitation(url, key, f"dpip-{'x' * 43}").text)
     except UsageError:
@@ -100,7 +100,7 @@ def _invite(args: argparse.Namespace) -> Result:
     return {"invitation": text, "id": token["id"], "expires": token["expires"]}, [text]
 
 
-def _own_url(loaded: Settings, listening: str) -> str:
+def own_url(loaded: Settings, listening: str) -> str:
     """Return the URL at which other machines most likely reach a node."""
     if loaded.public_url:
         return loaded.public_url
@@ -235,4 +235,5 @@ def _leave(_: argparse.Namespace) -> Result:
         f"Left {url}: its rules no longer hold, and its names may come from the public index",
         "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
     ]
-    return {"url": url, "restored": restored}, [*lines, *(f"Restored {n}" for n in restored)]
+    lines += [*(f"Restored {name}" for name in restored), *setup.about_open_shells(restored)]
+    return {"url": url, "restored": restored}, lines

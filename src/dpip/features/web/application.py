@@ -49,7 +49,7 @@ PROTECTION = {
 }
 NO_STORE = {"cache-control": "no-store"}
 STATIC = {"app.js": "text/javascript", "icon.svg": "image/svg+xml"}
-LIVE_PAGES = frozenset({"", "network", "mirror"})
+LIVE_PAGES = frozenset({"", "network", "members", "mirror"})
 UPDATE_INTERVAL = 2.0
 MAX_STREAMS = 16
 """Event streams for readers; everybody else has as many, and cannot use up those of readers."""
@@ -99,8 +99,8 @@ class WebPages:
             case ["static", name] if name in STATIC:
                 caching = {"cache-control": "max-age=86400"}
                 return self._response(request, 200, caching, self._static[name], kind=STATIC[name])
-            case ["uv.toml"]:
-                body = await self._views.uv_file(self._own_url(request))
+            case ["uv.toml" | "uv.sh" as name]:
+                body = await self._views.uv_file(self._own_url(request), name)
                 return self._response(request, 200, headers, body, kind="text/plain")
             case ["sign-in"] if visitor.is_reader:
                 return self._response(request, 303, headers | {"location": "/"}, b"")
@@ -131,6 +131,9 @@ class WebPages:
                 view = await views.project(visitor, self._own_url(request), name, *version)
             case ["network", *peer] if len(peer) <= 1:
                 view = await views.network(visitor, *peer)
+            case ["members"]:
+                # Members post their questions to /team/.
+                view = await views.team(visitor)
             case ["mirror"]:
                 view = await views.mirror(visitor)
             case ["sign-in"]:
