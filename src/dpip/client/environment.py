@@ -147,8 +147,9 @@ def through_node(
             changed |= dict.fromkeys(_PLAIN_PROXIES, proxy.url)
         if has_pip_proxy:
             changed["PIP_PROXY"] = proxy.url
-        if has_routes:
-            # pip's cache may have the public page of a private name, from a run without dpip.
+        if has_routes or has_rules:
+            # pip's cache may have a page from a run without dpip: with a blocked release, or the
+            # public one of a private name.
             changed["PIP_REFRESH_PACKAGE"] = ":all:"
         # The command may run dpip again, as in `dpip run -- make`. That one restores the variables,
         # so that a node which it starts does not depend on this proxy.

@@ -95,7 +95,11 @@ class PageResponses:
             gzipped = False
         if gzipped:
             etag = f'{etag[:-1]}-gz"'
-        headers = {"etag": etag, "cache-control": "no-cache" if is_stale else self._fresh} | _VARY
+        # With a page and a file from its cache, pip would install a release that is blocked by now.
+        # Older versions of pip ask each time by itself.
+        is_pip = (header(request, b"user-agent") or "").startswith("pip/")
+        caching = "no-cache" if is_stale else "max-age=0" if is_pip else self._fresh
+        headers = {"etag": etag, "cache-control": caching} | _VARY
         if page.last_serial is not None:
             headers["x-pypi-last-serial"] = str(page.last_serial)
         if is_stale:
