@@ -93,6 +93,8 @@ class Home:
     guard = _Entry("guard")
     download_history = _Entry("guard/history.sqlite3")
     environments = _Entry("guard/environments")
+    uv_caches = _Entry("guard/uv-caches")
+    """A file for each cache of uv from which the node removes what its rules forbid."""
 
     resolver_cache = _Entry("resolve")
     """Used to find the dependencies of what `dpip install` installs, and a mirror selects."""

@@ -18,7 +18,6 @@ from dpip.client import environment
 from dpip.client.certificates import certificate_for, trusted
 from dpip.client.environment import OUTSIDE, CommandNotFound, proxy_variables, run, through_node
 from dpip.client.proxy import NodeAccess
-from dpip.features.guard.uv_cache import UvCache, UvCacheNotCleaned
 
 pytestmark = pytest.mark.process
 
@@ -199,10 +198,3 @@ def test_signals_reach_the_child_and_its_exit_code_is_returned(
         assert process.stdout.readline() == "here\n"
         getattr(os, send)(process.pid, number)
         assert process.wait(60) == code
-
-
-def test_a_cache_that_uv_cannot_clean_stops_the_command() -> None:
-    cache = UvCache("false")
-    cache.remove([])
-    with pytest.raises(UvCacheNotCleaned, match="demo"):
-        cache.remove(["demo"])

@@ -10,6 +10,7 @@ from tests import programs
 
 from dpip.base.system import services
 from dpip.client import service
+from dpip.client.uv_caches import KnownCache, caches_of_user, remember_caches
 
 COMMAND = ["/opt/my python/bin/python", "-m", "dpip", "--home", "/data/a/100%/$x"]
 
@@ -42,6 +43,18 @@ def test_a_service_is_installed_and_removed(manager: Path, tmp_path: Path) -> No
     assert manager.read_text().splitlines()[-1] == f"--user disable --now {path.name}"
     assert not path.exists()
     assert service.uninstall(tmp_path / "home") is None
+
+
+@pytest.mark.process
+def test_a_service_may_sweep_the_caches_of_uv_after_setup(manager: Path, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    environ = {"XDG_CACHE_HOME": str(tmp_path / "caches"), "UV_CACHE_DIR": str(tmp_path / "big")}
+    assert 'ReadWritePaths="-' not in service.install(home, environ).read_text()
+    remember_caches(home, [*caches_of_user(environ), KnownCache(tmp_path / "of-a-project", "")])
+    lines = service.install(home, environ).read_text().splitlines()
+    assert [line for line in lines if line.startswith('ReadWritePaths="-')] == [
+        f'ReadWritePaths="-{tmp_path / name}"' for name in ("big", "caches")
+    ]
 
 
 @pytest.mark.process

@@ -17,8 +17,6 @@ class ToolRun(NamedTuple):
     command: Sequence[str]
     settings: Settings
     link: NodeLink
-    has_routes: bool
-    """Whether the node takes some names from another source than upstream, as private packages."""
     has_rules: bool
     """Whether the node has routes or any other rules."""
     direct_indexes: Collection[str]

@@ -17,6 +17,7 @@ from dpip.base.system import services
 from dpip.base.system.places import PIP_FILE, default_home
 from dpip.client.control import stop
 from dpip.client.ipc.process import read_record
+from dpip.client.uv_caches import caches_of_user, default_cache, known_caches
 from dpip.home import prepare
 
 if TYPE_CHECKING:
@@ -49,7 +50,8 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     # The sandbox would not let the node create it.
     if not home.is_dir():
         prepare(home)
-    text = services.describe(path, command, _variables(environ), home.resolve())
+    writable = _caches_to_sweep(home, environ)
+    text = services.describe(path, command, _variables(environ), home.resolve(), writable)
     if path.is_file() and path.read_text("utf-8") == text and read_record(home):
         return path
     with contextlib.suppress(NotRunning):
@@ -60,6 +62,15 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     with _manager_errors():
         services.enable(path)
     return path
+
+
+def _caches_to_sweep(home: Path, environ: Mapping[str, str]) -> list[Path]:
+    """Return the folders besides its home to which the node writes: the user's caches of uv."""
+    known = {each.folder for each in known_caches(home)}
+    folders = [each.folder for each in caches_of_user(environ) if each.folder in known]
+    # A sandbox opens only folders that exist at its start, and `uv cache clean` replaces uv's.
+    usual = default_cache(environ).parent.resolve()
+    return [usual if folder.parent == usual else folder for folder in folders]
 
 
 def _variables(environ: Mapping[str, str]) -> dict[str, str]:

@@ -114,12 +114,9 @@ def own_proxy(
     if name := next(filter(_is_about_proxy, names), None):
         return "uv", name
     # An option among the other words may be for uv or not, as in `uv run mypy --config-file a`.
-    documents = _settings_of_uv(own, folder, environ)
-    documents |= _settings_of_uv(command, folder, environ)
-    for path in read_files(command, folder, environ).scripts:
-        with contextlib.suppress(UsageError):
-            metadata = script_metadata(ProjectFiles().text(path), path.name)
-            documents[path] = table(metadata.data, "tool", "uv")
+    documents = settings_of_uv(own, folder, environ)
+    documents |= settings_of_uv(command, folder, environ)
+    documents |= settings_in_scripts(command, folder, environ)
     return next((("uv", path) for path, each in documents.items() if names_proxy(each)), None)
 
 
@@ -135,7 +132,7 @@ def fewer_downloads(
     # To resolve, uv needs many small pages, and those do gain from more connections.
     if "sync" not in own or not (project_folder(command, folder) / "uv.lock").exists():
         return {}
-    documents = _settings_of_uv(own, folder, environ).values()
+    documents = settings_of_uv(own, folder, environ).values()
     if _UV_DOWNLOADS in environ or any("concurrent-downloads" in each for each in documents):
         return {}
     return {_UV_DOWNLOADS: str(UV_SYNC_DOWNLOADS)}
@@ -164,7 +161,7 @@ def _words_of_uv(command: Sequence[str]) -> list[str]:
     return [*command[:end], *takewhile(lambda word: word.startswith("-"), command[end:])]
 
 
-def _settings_of_uv(
+def settings_of_uv(
     arguments: Sequence[str], folder: Path, environ: Mapping[str, str]
 ) -> dict[Path, dict[str, Any]]:
     """Return the configuration files that uv may read with these arguments."""
@@ -184,6 +181,18 @@ def _settings_of_uv(
         if "workspace" in table(read_toml(parent / "pyproject.toml"), "tool", "uv"):
             return uv_documents(project, environ) | uv_documents(parent, environ)
     return uv_documents(project, environ)
+
+
+def settings_in_scripts(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
+) -> dict[Path, dict[str, Any]]:
+    """Return the settings for uv in the inline metadata of a command's scripts."""
+    documents = {}
+    for path in read_files(command, folder, environ).scripts:
+        with contextlib.suppress(UsageError):
+            metadata = script_metadata(ProjectFiles().text(path), path.name)
+            documents[path] = table(metadata.data, "tool", "uv")
+    return documents
 
 
 def may_start_uv(command: Sequence[str]) -> bool:

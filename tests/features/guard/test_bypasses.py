@@ -218,7 +218,8 @@ def test_an_install_from_the_cache_of_uv_fails(home: Path, monkeypatch: pytest.M
     monkeypatch.delenv("UV_NO_CACHE")
     Path("pyproject.toml").write_text('[project]\nname="x"\nversion="0"\ndependencies=["demo"]\n')
     # dpip cannot know of this cache.
-    sync = ("run", "--", "env", "UV_CACHE_DIR=uv-cache", str(require("uv")), "sync")
+    Path("sync.sh").write_text(f'UV_CACHE_DIR=uv-cache {require("uv")} sync "$@"')
+    sync = ("run", "--", "sh", "sync.sh")
     assert dpip(*sync).returncode == 0
     command(home, "block", "demo==2.0", "--why", "steals tokens")
     assert "steals tokens" in said(*sync, "--frozen", fails=False)

@@ -2,7 +2,8 @@
 
 A service is a file, which `describe` gives and the caller writes. None needs administrator's
 rights. For root, it is a service of the system, started with the machine, and runs as the owner of
-the home. Under systemd it is sandboxed: it writes to its home only, and gains no privileges.
+the home. Under systemd it is sandboxed: it writes only to its home and to the folders that it is
+given, and gains no privileges.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ if sys.platform == "win32":
     import winreg
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
 RUN_KEY = r"Software\Microsoft\Windows\CurrentVersion\Run"
 """The key in a user's registry with the commands that Windows runs at login."""
@@ -155,8 +156,14 @@ def network_advice(macos: str = platform.mac_ver()[0]) -> str:
     )
 
 
-def describe(path: Path, command: list[str], environ: Mapping[str, str], home: Path) -> str:
-    """Return the text of a service's file."""
+def describe(
+    path: Path,
+    command: list[str],
+    environ: Mapping[str, str],
+    home: Path,
+    writable: Sequence[Path] = (),
+) -> str:
+    """Return the text of a service's file. `writable` are more folders, which need not exist."""
     if path.suffix == ".pyw":
         variables = {name.upper(): value for name, value in environ.items()}
         return _SCRIPT.format(command=command, environment=variables)
@@ -174,13 +181,14 @@ def describe(path: Path, command: list[str], environ: Mapping[str, str], home: P
     return _UNIT.format(
         command=" ".join(_quoted(word).replace("$", "$$") for word in command),
         environment="".join(lines),
-        sandbox=_sandbox(home, Path(command[0])),
+        sandbox=_sandbox(home, Path(command[0]), writable),
         target="multi-user.target" if _is_root() else "default.target",
     )
 
 
-def _sandbox(home: Path, python: Path) -> str:
+def _sandbox(home: Path, python: Path, writable: Sequence[Path]) -> str:
     lines = f"{_SANDBOX}ReadWritePaths={_quoted(str(home))}\n"
+    lines += "".join(f"ReadWritePaths={_quoted(f'-{folder}')}\n" for folder in writable)
     # A private /tmp would hide what is in the real one.
     in_tmp = any(
         path.is_relative_to(tmp) for path in (home, python) for tmp in ("/tmp", "/var/tmp")

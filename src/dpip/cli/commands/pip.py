@@ -309,7 +309,7 @@ def environment_through_node(
     if files.link_pages and loaded.cache_extra_indexes and not has_own_tls:
         # Only such a page says where its files are.
         takes_all_hosts = True
-    run = ToolRun(command, loaded, link, has_routes, has_rules, direct)
+    run = ToolRun(command, loaded, link, has_rules, direct)
     access = _access_for(command, link)
     with contextlib.ExitStack() as stack:
         for step in command_table.steps_around_tool():

@@ -28,7 +28,7 @@ from dpip.base.http.urls import without_credentials
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
-from dpip.client import control, service, setup
+from dpip.client import control, service, setup, uv_caches
 from dpip.client.control import SETUP_HINT
 from dpip.client.ipc.owner import Owner, readable_url, with_token
 from dpip.client.ipc.process import read_record
@@ -117,6 +117,7 @@ def set_up(
         _create_folders(files, record)
         record.node = answer["node"]
         _change_settings(config.home, own, record)
+        uv_caches.remember_caches(config.home, uv_caches.caches_of_user(os.environ))
         answer["service"] = _start(config, as_service=as_service)
         record.port = config.port
         for path, each in files.items():
@@ -316,6 +317,7 @@ def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
         if record.files:
             return
         service.uninstall(home)
+        uv_caches.forget_caches(home)
         for folder in reversed(record.created):
             with contextlib.suppress(OSError):
                 Path(folder).rmdir()

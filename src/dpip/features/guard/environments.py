@@ -38,6 +38,8 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
         if option in {"--target", "-t", "--prefix", "--python", "-p"}:
             path = Path(value)
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
+        elif option in {"--project", "--directory"}:
+            yield Path(value, ".venv")
     names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
     yield from (folder for folder in _tool_environments(command, environ) if folder.name in names)
     with contextlib.suppress(OSError):
@@ -47,9 +49,13 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
 def _tool_environments(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
     """Yield the environments of `uv tool install`, if the command is uv."""
     if command and Path(command[0]).stem in {"uv", "uvx"}:
-        data = environ.get("XDG_DATA_HOME") or environ.get("APPDATA") or "~/.local/share"
-        folder = environ.get("UV_TOOL_DIR") or Path(data, "uv", "tools").expanduser()
-        yield from Path(folder).glob("*")
+        yield from uv_tools(environ).glob("*")
+
+
+def uv_tools(environ: Mapping[str, str]) -> Path:
+    """Return the folder with the environments of `uv tool install`."""
+    data = environ.get("XDG_DATA_HOME") or environ.get("APPDATA") or "~/.local/share"
+    return Path(environ.get("UV_TOOL_DIR") or Path(data, "uv", "tools").expanduser())
 
 
 def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
@@ -81,13 +87,3 @@ def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:
     for stem, info in found.items():
         project, version, *_ = (*stem.split("-"), "")
         yield normalize(project), version, info
-
-
-def installed_since(folder: Path, since: float) -> set[str]:
-    """Return the projects that were installed from an index after a time."""
-    found = set()
-    for project, _, info in installed(folder):
-        with contextlib.suppress(OSError):
-            if info.stat().st_ctime >= since and not (info / "direct_url.json").exists():
-                found.add(project)
-    return found

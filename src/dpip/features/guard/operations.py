@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
+from dpip.features.guard.copies import Copy
 from dpip.features.guard.rules import Subject
 from dpip.features.guard.store import add_ruling
 
 if TYPE_CHECKING:
+    from dpip.features.guard.copies import Judgement, Suspects
     from dpip.features.guard.rules import Notice
     from dpip.features.guard.service import GuardService
     from dpip.node.admin.application import Operations
@@ -34,17 +35,19 @@ class GuardOperations:
             "explain": self.explain,
             "is_private": self.is_private,
             "warnings": self.warnings,
-            "blocked_in": self.blocked_in,
-            "has_blocks": self.has_blocks,
         }
 
     @property
     def changes(self) -> Operations:
         """The others, by name."""
         return {
-            "blocked_among": self.blocked_among,  # too long for a GET
+            # These three are too long for a GET.
+            "suspects": self.suspects,
+            "forbidden_copies": self.forbidden_copies,
+            "examine_copies": self.examine_copies,
             "set_locked_hashes": self._service.set_locked_hashes,
-            **self._state.operation(add_ruling),
+            # Also on a member, a block holds for plain uv when `dpip block` returns.
+            **self._state.operation(add_ruling, lambda _: self._service.sweeper.sweep_if_due()),
         }
 
     async def explain(self, subject: str) -> dict[str, Any]:
@@ -67,17 +70,20 @@ class GuardOperations:
         # A full disk must not keep the warnings from the user.
         with contextlib.suppress(DpipError):
             alarms = await asyncio.to_thread(self._service.watch.untold_alarms)
-        return {"warnings": found, "alarms": alarms, "has_rules": self._service.policy.has_rules}
+        return {"warnings": found, "alarms": alarms}
 
-    async def blocked_in(self, folder: str) -> list[Notice]:
-        """Return the blocks of what is installed in an environment."""
-        return await asyncio.to_thread(self._service.watch.blocked_in, Path(folder))
+    async def suspects(self, names: list[str]) -> Suspects:
+        """Return which of these projects, and what else, the rules may forbid."""
+        return await asyncio.to_thread((await self._service.judge()).suspects, names)
 
-    async def has_blocks(self) -> bool:
-        """Return whether rulings or feeds may block a release."""
-        return self._service.policy.has_blocks
+    async def forbidden_copies(self, copies: list[list[Any]]) -> list[Judgement]:
+        """Return the copies that are blocked or foreign. Each is given as the fields of `Copy`."""
+        judge = await self._service.judge()
+        return await asyncio.to_thread(judge.forbidden, [Copy(*each) for each in copies])
 
-    async def blocked_among(self, releases: list[list[str]]) -> list[str]:
-        """Return the projects of those releases that are blocked; each is a name and a version."""
-        notices = await asyncio.to_thread(self._service.watch.blocked_among, releases)
-        return sorted({notice.project for notice in notices})
+    async def examine_copies(
+        self, copies: list[list[Any]], seen_at: dict[str, str], *, are_new: bool
+    ) -> list[Judgement]:
+        """Return all that is wrong with copies, or cannot be checked."""
+        judge, given = await self._service.judge(), [Copy(*each) for each in copies]
+        return await asyncio.to_thread(judge.examine, given, seen_at, are_new=are_new)

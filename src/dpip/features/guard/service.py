@@ -19,12 +19,14 @@ from dpip.features.guard.advisories import NoOsvData
 from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.catalogs import Guards
 from dpip.features.guard.feeds import local_place
+from dpip.features.guard.judge import RulesJudge
 from dpip.features.guard.news import VerdictNews
 from dpip.features.guard.pages import WithheldFiles
 from dpip.features.guard.policy import ClientActivity, Guard, GuardPolicy
 from dpip.features.guard.release_rules import GuardRules
 from dpip.features.guard.rules import WITHHELD, Subject
 from dpip.features.guard.serving import BlockedContent
+from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
 from dpip.node.monitoring.refusals import Explainer, Refusal
 from dpip.node.service import Service
@@ -52,6 +54,7 @@ class GuardService(Service, Explainer):
 
     def __init__(self, core: NodeCore, koi: KoiConnection) -> None:
         settings, stored, index = core.settings, core.stored, core.index
+        self._core = core
         self._pages = core.pages
         self._settings = settings
         self._index = index
@@ -73,7 +76,8 @@ class GuardService(Service, Explainer):
         self.watch = Watch(self.guards, settings)
         self.page_filter = WithheldFiles(self.guards)
         content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
-        self.rules = GuardRules(self.guards, content, on_reload=self._publish)
+        self.rules = GuardRules(self.guards, content, on_reload=self._spread_rules)
+        self.sweeper = UvSweeper(self.guards, core)
 
     def is_private(self, subject: Subject) -> bool:
         """Return whether a subject is a private project or file. Blocks."""
@@ -87,6 +91,8 @@ class GuardService(Service, Explainer):
         supervisor = self._supervisor
         supervisor.start("guard: rules", self._maintain, every=INTERVAL)
         supervisor.start("guard: alarms", self._watch, every=INTERVAL)
+        # For verdicts of peers, new caches, and rules that were made without a node.
+        supervisor.start("guard: caches of uv", self.sweeper.sweep_if_due, every=INTERVAL)
         if self._settings.osv_feeds:
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
 
@@ -121,6 +127,21 @@ class GuardService(Service, Explainer):
         self.policy.locked = frozenset().union(*(each for _, each in self._locked.values()))
         if before or self.policy.locked:
             await asyncio.to_thread(self.policy.reload)
+
+    async def _spread_rules(self) -> None:
+        """Apply changed rules beyond this node: in the network, and in uv's caches."""
+        await self._publish()
+        if self._settings.team:
+            # Requests wait while the team's rules are applied, and a large cache takes seconds.
+            self._supervisor.start("guard: new rules for uv", self.sweeper.sweep_if_due)
+        else:
+            await self.sweeper.sweep_if_due()
+
+    async def judge(self) -> RulesJudge:
+        """Return a judge of copies, once the feeds are loaded and all pages are stored."""
+        await self.policy.wait_for_feeds()
+        await self._pages.writes.finish_all()
+        return RulesJudge(self.guards, self._core)
 
     async def _publish(self) -> None:
         async with self._publishing:

@@ -1,7 +1,8 @@
 """What the guard does before and after a package tool runs through the node.
 
-The node cannot withhold what a tool never asks it for, and tools have caches of their own. So uv's
-is cleaned beforehand, and the environment is searched for blocked releases afterwards.
+The node cannot withhold what a tool never asks it for, and tools have caches of their own. So with
+rules, uv's are swept beforehand, and all that the tool has installed is judged afterwards
+(`checked_run.py`).
 
 This is imported before each install, so what only a home with rules needs is imported later.
 """
@@ -17,11 +18,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.base.system.programs import find_program
 from dpip.client import control
-from dpip.client.command_files import hashes_in_locks, option_values
+from dpip.client.command_files import hashes_in_locks
 from dpip.client.ipc.admin import Admin
 from dpip.client.tool_settings import may_start_uv
+from dpip.client.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
 
 if TYPE_CHECKING:
@@ -37,10 +38,32 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     """Apply the rules around the run of a tool. Raises UvCacheNotCleaned and PackageBlocked."""
     if run.direct_indexes:
         _warn_unguarded(run.settings, sorted(run.direct_indexes))
+    command, home, since = run.command, run.settings.home, time.time()
+    caches = caches_of_command(command, Path.cwd(), os.environ) if may_start_uv(command) else []
+    checked = None
     if run.has_rules:
-        _clean_uv_cache(run.command, run.settings.home, run.link, has_routes=run.has_routes)
-    with _watched(run.command, run.settings, run.link):
+        from dpip.features.guard.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed
+
+        checked = CheckedRun(command, caches, Admin(home, run.link.node))
+    with _with_locked_files(command, run.settings, run.link):
         yield
+    # Also without rules: the first block may come tomorrow, and be followed by plain uv.
+    remember_caches(home, [each for each in caches if os.path.isdir(each.folder)])  # noqa: PTH112
+    used = environments.used_environments(command, os.environ)
+    folders = environments.remember_environments(home, used)
+    try:
+        # The node may have been restarted.
+        admin = control.admin(home)
+        warned = _print_warnings(admin, since)
+        blocked = checked and checked.judge_result(admin, home, sorted(folders), warned)
+    except DpipError as error:
+        if checked:
+            sys.stderr.write(
+                f"dpip: warning: the result was not checked against your rules: {error.message}\n"
+            )
+        return
+    if blocked:
+        raise blocked
 
 
 def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
@@ -54,32 +77,14 @@ def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
         )
 
 
-def _clean_uv_cache(
-    command: Sequence[str], home: Path, link: NodeLink, *, has_routes: bool
-) -> None:
-    """Remove blocked releases, and public pages of private names, if the command may start uv."""
-    from dpip.features.guard.uv_cache import UvCache  # noqa: PLC0415 - rarely needed
-    from dpip.simple.routing import DEFAULT_SOURCE  # noqa: PLC0415 - rarely needed
-    from dpip.store.routing_table import routes_at  # noqa: PLC0415 - rarely needed
-
-    program = Path(command[0])
-    uv = find_program(program.with_stem("uv") if program.stem in {"uv", "uvx"} else "uv")
-    if uv is None or not may_start_uv(command):
-        return
-    admin, names = Admin(home, link.node), set[str]()
-    with contextlib.suppress(OSError):
-        has_blocks = admin.get("has_blocks")
-        if not has_routes and not has_blocks:
-            return
-        cache = UvCache(
-            uv, [f"--cache-dir={each}" for each in option_values(command, "--cache-dir")][:1]
-        )
-        if has_routes:
-            routes = routes_at(home)
-            names |= cache.public_pages(lambda name: routes.source_of(name) != DEFAULT_SOURCE)
-        if has_blocks:
-            names.update(admin.post("blocked_among", releases=sorted(cache.releases())))
-        cache.remove(names)
+def _print_warnings(admin: Admin, since: float) -> set[str]:
+    """Print the node's warnings about the files that it has served; return their projects."""
+    found = admin.get("warnings", since=since)
+    sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(found["warnings"]))
+    # A node of an older release sends none.
+    for alarm in found.get("alarms", ()):
+        sys.stderr.write(f"dpip: alarm: {alarm['message']}; {alarm['hint']}\n")
+    return {each["project"] for each in found["warnings"]}
 
 
 def _described(warnings: Sequence[Mapping[str, str]]) -> Iterator[str]:
@@ -99,14 +104,9 @@ def _described(warnings: Sequence[Mapping[str, str]]) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def _watched(command: Sequence[str], loaded: Settings, link: NodeLink) -> Iterator[None]:
-    """Let a command have its locked files in spite of a cooldown, and print the node's warnings.
-
-    Raises PackageBlocked if the command has installed a blocked release without the node.
-    """
-
-    home = loaded.home
-    since, blocked, pid = time.time(), None, os.getpid()
+def _with_locked_files(command: Sequence[str], loaded: Settings, link: NodeLink) -> Iterator[None]:
+    """Let a command have its locked files in spite of a cooldown."""
+    home, pid = loaded.home, os.getpid()
 
     def allow(locked: Iterable[str]) -> None:
         control.admin(home).post("set_locked_hashes", pid=pid, hashes=list(locked))
@@ -121,27 +121,3 @@ def _watched(command: Sequence[str], loaded: Settings, link: NodeLink) -> Iterat
         if hashes:
             with contextlib.suppress(DpipError):
                 allow(())
-    used = environments.used_environments(command, os.environ)
-    folders = environments.remember_environments(home, used)
-    with contextlib.suppress(DpipError):
-        # The node may have been restarted.
-        admin = control.admin(home)
-        found = admin.get("warnings", since=since)
-        sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(found["warnings"]))
-        # A node of an older release sends none.
-        for alarm in found.get("alarms", ()):
-            sys.stderr.write(f"dpip: alarm: {alarm['message']}; {alarm['hint']}\n")
-        # Tools also install from their own caches, without asking the node.
-        for folder in sorted(folders) if found["has_rules"] else ():
-            for notice in admin.get("blocked_in", folder=folder):
-                sys.stderr.write(f"dpip: warning: installed in {folder}: {notice['message']}\n")
-                is_new = notice["project"] in environments.installed_since(folder, since)
-                if is_new and not notice["filename"]:
-                    blocked = notice["project"]
-    if blocked:
-        from dpip.features.guard.rules import PackageBlocked  # noqa: PLC0415 - rarely needed
-
-        raise PackageBlocked(
-            f"a blocked release of {blocked} was installed, probably from the tool's own cache",
-            hint=f"uninstall it and clear that cache, as with `uv cache clean {blocked}`",
-        )

@@ -1,68 +1,222 @@
-"""uv's own cache, from which it installs without asking the node."""
+"""Removes what the rules forbid from a cache of uv, which installs from it without asking anybody.
+
+uv's layout is private and changes often, so this does not rely on it. It walks the whole cache, and
+knows things by the standards of packaging, wherever they are:
+
+    pyvenv.cfg           an environment, as uv keeps them for scripts and tools
+    NAME-1.0.dist-info   an unpacked wheel
+    PKG-INFO             an unpacked source distribution
+    NAME-1.0-….whl       a wheel that uv has built
+
+Any other file is a note of uv's. Notes are only searched for URLs and hashes. That can find more to
+remove, but never keeps anything.
+
+Removing is left to `uv cache clean NAME`. That spares environments, and the entries of other
+versions of uv. So what is still there afterwards is deleted, and uv makes it again when it needs
+it. Nothing of other projects is touched, except in those environments.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import os
+import re
+import shutil
 import subprocess
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import unquote
 
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import public_index
+from dpip.base.http.urls import without_credentials
+from dpip.features.guard.copies import (
+    SHA256,
+    SOURCE_TREE,
+    Copy,
+    Fault,
+    Judgement,
+    beginning,
+    installed_copy,
+)
+from dpip.features.guard.environments import installed
+from dpip.features.guard.rules import Subject, short_line, version_of
+from dpip.simple.names import normalize, project_from_filename
+from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Callable, Collection, Iterator, Sequence
+
+    from dpip.client.uv_caches import KnownCache
+    from dpip.features.guard.copies import Judge
+
+MAX_DEPTH = 8
+MAX_NOTE = 2**12
+"""Bytes in a note about one download. Larger notes are pages and metadata."""
+MAX_PAGE = 2**20
+"""Bytes of a page that are searched for a host."""
+CLEAN_TIMEOUT = 40.0
+_BUCKETS = "*-v[0-9]*"
+"""uv's manual says that each part of a cache has a version. Any other folder is not uv's."""
+_ARCHIVE_URL = re.compile(r"https?://[!-~]{1,2000}?\.(?:whl|tar\.gz|zip)(?!\.metadata)")
 
 
 class UvCacheNotCleaned(DpipError):
-    """uv's cache has packages that the rules forbid, and uv cannot remove them."""
+    """uv's cache has packages that the rules forbid, and they cannot be removed."""
 
     slug = "uv-cache-not-cleaned"
 
 
+class Entry(NamedTuple):
+    """A release in a cache. `place` is what has to go with it; `info` its `.dist-info`, if any."""
+
+    project: str
+    version: str
+    place: Path
+    info: Path | None = None
+
+
+@dataclass
 class UvCache:
-    """The cache of the program `uv`; `options` may name another folder. Raises OSError."""
+    """What a cache had when `read` looked at it."""
 
-    def __init__(self, uv: str, options: Sequence[str] = ()) -> None:
-        self._command = [uv, "cache", *options]
-        found = subprocess.run([*self._command, "dir"], capture_output=True, check=False)
-        self._folder = Path(os.fsdecode(found.stdout).strip()) if found.returncode == 0 else None
+    known: KnownCache
+    entries: list[Entry] = field(default_factory=list)
+    environments: set[Path] = field(default_factory=set)
+    notes: list[str] = field(default_factory=list)
+    """Paths. There may be tens of thousands, and a `Path` is slow to make."""
 
-    def public_pages(self, is_private: Callable[[str], bool]) -> set[str]:
-        """Return the private names for which the cache has a page of the public index.
+    @classmethod
+    def read(cls, known: KnownCache) -> UvCache:
+        """Walk a cache. It may be missing, and uv may be changing it."""
+        cache = cls(known)
+        # A project can name any folder as its cache, and have links in it.
+        if beginning(known.folder / "CACHEDIR.TAG"):
+            for bucket in known.folder.glob(_BUCKETS):
+                if not bucket.is_symlink():
+                    cache._walk(str(bucket), MAX_DEPTH)
+        return cache
 
-        uv uses a page for ten minutes without asking, and has no variable that makes it ask.
-        """
-        return {
-            page.stem
-            for page in self._glob("simple-v*/pypi/*.rkyv")
-            if is_private(page.stem) and public_index().files.encode() in page.read_bytes()
-        }
-
-    def releases(self) -> set[tuple[str, str]]:
-        """Return name and version of the wheels and source distributions from indexes."""
-        wheels = self._glob("wheels-v*/pypi/*/*", "wheels-v*/index/*/*/*")
-        sdists = self._glob("sdists-v*/pypi/*/*", "sdists-v*/index/*/*/*")
-        # Entries with a suffix are records about a wheel; uv also has them for mere metadata.
-        unpacked = (path for path in wheels if path.suffix not in {".http", ".msgpack", ".lock"})
-        return {(path.parent.name, path.name.partition("-")[0]) for path in (*unpacked, *sdists)}
-
-    def remove(self, names: Collection[str]) -> None:
-        """Remove all entries of some projects. Raises UvCacheNotCleaned."""
-        if not names:
+    def _walk(self, folder: str, depth: int) -> None:
+        try:
+            with os.scandir(folder) as listing:
+                children = {child.name: child for child in listing}
+        except OSError:
             return
-        # Without --force, uv waits for all other uv processes. Old versions have no such option.
-        for options in (["--force"], []):
-            command = [*self._command, "clean", "--quiet", *options, "--", *names]
-            if subprocess.run(command, capture_output=True, check=False).returncode == 0:
-                return
-        listed = " ".join(sorted(names))
-        raise UvCacheNotCleaned(
-            f"uv could use its cached copy of {listed}, which your rules forbid",
-            hint=f"run `uv cache clean {listed}`",
-        )
+        is_environment = "pyvenv.cfg" in children
+        if is_environment or any(name.endswith(".dist-info") for name in children):
+            self._add_unpacked(Path(folder), children, is_environment=is_environment)
+        elif not SOURCE_TREE.isdisjoint(children):
+            self._add_sources(Path(folder))
+        else:
+            for name, child in children.items():
+                if child.is_dir(follow_symlinks=False):
+                    if depth:
+                        self._walk(child.path, depth - 1)
+                elif name.endswith(".whl") and (project := project_from_filename(name)):
+                    self.entries.append(Entry(project, version_of(project, name), Path(child.path)))
+                elif child.is_file(follow_symlinks=False):
+                    self.notes.append(child.path)
 
-    def _glob(self, *patterns: str) -> list[Path]:
-        return (
-            [path for each in patterns for path in self._folder.glob(each)] if self._folder else []
-        )
+    def _add_unpacked(self, folder: Path, names: Collection[str], *, is_environment: bool) -> None:
+        if is_environment:
+            self.environments.add(folder)
+            for project, version, info in installed(folder):
+                self.entries.append(Entry(project, version, folder, info))
+        for name in names:
+            if name.endswith(".dist-info"):
+                project, _, version = name.removesuffix(".dist-info").rpartition("-")
+                self.entries.append(Entry(normalize(project), version, folder, folder / name))
+
+    def _add_sources(self, folder: Path) -> None:
+        text = beginning(folder / "PKG-INFO").decode("latin-1")
+        name, version = (re.search(rf"(?m)^{key}: *(\S+)", text) for key in ("Name", "Version"))
+        if name and version:
+            self.entries.append(Entry(normalize(name[1]), version[1], folder))
+
+    def downloads(
+        self, is_wanted: Callable[[str], bool], hashes: Collection[str] = ()
+    ) -> Iterator[Copy]:
+        """Yield the downloads that uv has noted: of some projects, and with one of some hashes."""
+        for path in self.notes:
+            # Reading all notes takes long, and those of a project are below a folder of its name.
+            may_be_wanted = any(map(is_wanted, path.rsplit(os.sep, 3)[1:3]))
+            if not (may_be_wanted or hashes):
+                continue
+            text = beginning(Path(path), MAX_NOTE).decode("latin-1")
+            urls, noted = set(_ARCHIVE_URL.findall(text)), SHA256.findall(text)
+            if len(text) == MAX_NOTE or len(urls) != 1:
+                continue
+            url = without_credentials(urls.pop())
+            filename = unquote(url.rpartition("/")[2])
+            project = project_from_filename(filename)
+            if project and (is_wanted(project) or any(each in hashes for each in noted)):
+                yield Copy(project, version_of(project, filename), path, url=url, hashes=noted)
+
+    def forbidden(self, judge: Judge) -> list[Judgement]:
+        """Return what uv could install or run from this cache against the rules."""
+        suspects = judge.suspects({entry.project for entry in self.entries})
+        routes, blocked = Routes.from_patterns(suspects.routes), set(suspects.names)
+        # Where `*` is routed to a mirror, the whole cache would count as a stranger's.
+        cached = {entry.project for entry in self.entries}
+        private = {n for n in cached if routes.source_of(n) not in {DEFAULT_SOURCE, routes.default}}
+        wanted = blocked | private
+        copies = [self._copy(entry) for entry in self.entries if entry.project in wanted]
+        if wanted or suspects.hashes:
+            copies += self.downloads(wanted.__contains__, set(suspects.hashes))
+        return [*judge.forbidden(copies), *self._public_pages(routes)]
+
+    def _copy(self, entry: Entry) -> Copy:
+        copy = Copy(entry.project, entry.version, str(entry.place))
+        if entry.info is not None:
+            copy = installed_copy(entry.project, entry.version, entry.info, entry.place)
+        if entry.place in self.environments:
+            return copy
+        # Only an installer may say where a package is from. So here, nothing tells the user's build
+        # of a private project from a stranger's wheel. But a download has a note, which is judged.
+        return copy._replace(url="", hashes=(), is_own_build=True)
+
+    def _public_pages(self, routes: Routes) -> Iterator[Judgement]:
+        """Yield the public index's pages of private names. uv uses them for ten minutes."""
+        for path in self.notes if routes.sources != {DEFAULT_SOURCE} else ():
+            name, _, suffix = path.rpartition(os.sep)[2].partition(".")
+            # Other notes have a version in their name, or a fixed one.
+            is_private = suffix == "rkyv" and routes.source_of(name) != DEFAULT_SOURCE
+            if is_private and public_index().files.encode() in beginning(Path(path), MAX_PAGE):
+                message = f"the name {name} is private or routed, and this is its public page"
+                yield Judgement(Copy(name, "", path), Fault.FOREIGN, short_line(message))
+
+    def remove(self, forbidden: Sequence[Judgement]) -> None:
+        """Remove copies, and all else of the same releases. Raises UvCacheNotCleaned."""
+        copies = [each.copy for each in forbidden if each.copy.version]
+        releases = {Subject(copy.project, copy.version).key for copy in copies}
+        names = sorted({copy.project for copy in copies})
+        places = {Path(each.copy.place) for each in forbidden} | {
+            entry.place
+            for entry in self.entries
+            if entry.project in names and Subject(entry.project, entry.version).key in releases
+        }
+        if names and self.known.uv:
+            # Without --force, uv waits until all other uv processes have ended.
+            options = ["--force", "--no-config", f"--cache-dir={self.known.folder}"]
+            command = [self.known.uv, "cache", "clean", *options, "--", *names]
+            with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+                subprocess.run(command, capture_output=True, check=False, timeout=CLEAN_TIMEOUT)
+        for place in places:
+            shutil.rmtree(place, ignore_errors=True)
+            with contextlib.suppress(OSError):
+                place.unlink()
+        if left := sorted(place for place in places if place.exists()):
+            listed = " ".join(sorted({each.copy.project for each in forbidden}))
+            raise UvCacheNotCleaned(
+                short_line(f"uv could use its cached copy of {listed}, which your rules forbid"),
+                hint=short_line(f"delete {left[0]}, or run `uv cache clean`"),
+            )
+
+
+def urls_in(caches: Sequence[UvCache], copies: Sequence[Copy]) -> dict[str, str]:
+    """Return for the projects of some copies a URL from which uv has downloaded a file of it."""
+    names = {copy.project for copy in copies}
+    found = (each for cache in caches if names for each in cache.downloads(names.__contains__))
+    return {download.project: download.url for download in found}

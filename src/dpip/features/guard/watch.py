@@ -14,15 +14,14 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.features.guard.alarms import age_unknown, malware_served
-from dpip.features.guard.environments import installations, installed
+from dpip.features.guard.environments import installations
 from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, short_line, version_of
 from dpip.features.guard.store import MAX_DOWNLOADS, GuardHistory
 from dpip.store.catalog.deletions import quarantined_elsewhere
 from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-    from pathlib import Path
+    from collections.abc import Iterator
 
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.policy import ClientActivity, Guard
@@ -165,26 +164,6 @@ class Watch:
             Holding(*here, str(Subject(name, version)), kind, where, since)
             for version, kind, where, since in found
         ]
-
-    def blocked_in(self, environment: Path) -> list[Notice]:
-        """Return the blocked releases in an environment.
-
-        A notice with a file name is about that file only, which may not be the installed one.
-        """
-        return self.blocked_among((name, version) for name, version, _ in installed(environment))
-
-    def blocked_among(self, releases: Iterable[Sequence[str]]) -> list[Notice]:
-        """Return the blocks of releases, each a name and a version, as `blocked_in` does."""
-        guard, hashes = self._guard, {}
-        for sha256, each in product(guard.policy.by_hash, self._guards.all()):
-            for name, filename in each.listings(sha256):
-                hashes[name, version_of(name, filename)] = filename, sha256
-        found = []
-        for name, version in releases:
-            rules, file = guard.block_rules(name), hashes.get((name, version), ("", ""))
-            if notice := rules.block(version) or rules.block(version, *file):
-                found.append(notice)
-        return found
 
     def explain(self, subject: Subject) -> dict[str, Any]:
         """Return what decides about each file of a subject, with alarms and vulnerabilities."""

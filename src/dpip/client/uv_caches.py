@@ -1,0 +1,104 @@
+"""Where uv has its caches, and which of them a home knows.
+
+uv installs from its cache without asking anybody, so the node has to remove what its rules forbid.
+It sees no shell and no project. Commands do, and tell it: `dpip setup`, `dpip doctor`, `dpip run`.
+
+The folders are found as uv's manual describes, and not by running `uv cache dir`: uv may not be
+installed yet, and each `dpip run` would wait for it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import sys
+from hashlib import blake2b
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base.system.programs import find_program
+from dpip.client.command_files import option_values, project_folder
+from dpip.client.tool_settings import settings_in_scripts, settings_of_uv
+from dpip.home import Home
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+VARIABLE = "UV_CACHE_DIR"
+
+
+class KnownCache(NamedTuple):
+    """A cache, which may not exist yet, and a uv that can clean it; empty if none was found."""
+
+    folder: Path
+    uv: str
+
+
+def caches_of_command(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
+) -> list[KnownCache]:
+    """Return the caches that a uv may use which this command starts in `folder`."""
+    # The variable may be a word too, as in `env UV_CACHE_DIR=cache uv sync`.
+    names = [each.strip("'\";") for each in option_values(command, "--cache-dir", VARIABLE)]
+    names += [f"{each}/uv" for each in option_values(command, "XDG_CACHE_HOME")]
+    scripts = settings_in_scripts(command, folder, environ).values()
+    names += [str(each["cache-dir"]) for each in scripts if "cache-dir" in each]
+    # A script may run uv a second time, without that option. So the usual cache counts as well.
+    if environ.get("UV_NO_CACHE", "").lower() not in {"1", "true"}:
+        names.append(environ.get(VARIABLE) or _configured(command, folder, environ))
+    bases = (folder, project_folder(command, folder))
+    return _with_uv((base / os.path.expanduser(name) for name in names for base in bases), environ)  # noqa: PTH111
+
+
+def caches_of_user(environ: Mapping[str, str]) -> list[KnownCache]:
+    """Return the caches that uv uses outside of any project, in this shell and in others."""
+    names = (environ.get(VARIABLE), _configured((), Path(Path.cwd().anchor), environ))
+    return _with_uv((Path(os.path.expanduser(name)) for name in names if name), environ)  # noqa: PTH111
+
+
+def default_cache(environ: Mapping[str, str]) -> Path:
+    """Return the cache of a uv without settings."""
+    if sys.platform == "win32":
+        return Path(environ.get("LOCALAPPDATA", ""), "uv", "cache")
+    return Path(environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "uv")  # noqa: PTH111
+
+
+def _configured(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> str:
+    named = (each.get("cache-dir") for each in settings_of_uv(command, folder, environ).values())
+    return str(next(filter(None, named), default_cache(environ)))
+
+
+def _with_uv(folders: Iterable[Path], environ: Mapping[str, str]) -> list[KnownCache]:
+    # A relative folder may belong to a repository, whose programs the node must not run.
+    path = os.pathsep.join(filter(os.path.isabs, os.get_exec_path(environ)))
+    uv = find_program("uv", path=path) or ""
+    return [KnownCache(Path(each), uv) for each in dict.fromkeys(map(os.path.realpath, folders))]
+
+
+def remember_caches(home: Path, caches: Iterable[KnownCache]) -> None:
+    """Record caches for the node. Errors are ignored: the command matters more."""
+    records = Home(home).uv_caches
+    for cache in caches:
+        record = records / blake2b(bytes(cache.folder), digest_size=12).hexdigest()
+        text = bytes(cache.folder) + b"\0" + os.fsencode(cache.uv)
+        with contextlib.suppress(OSError):
+            if not record.exists() or record.read_bytes() != text:
+                records.mkdir(parents=True, exist_ok=True)
+                record.write_bytes(text)
+
+
+def known_caches(home: Path) -> list[KnownCache]:
+    """Return the caches that commands have recorded."""
+    found = []
+    for record in sorted(Home(home).uv_caches.glob("*")):
+        # A record without its separator was cut off by a full disk.
+        with contextlib.suppress(OSError, ValueError):
+            folder, uv = os.fsdecode(record.read_bytes()).split("\0")
+            found.append(KnownCache(Path(folder), uv))
+    return found
+
+
+def forget_caches(home: Path) -> None:
+    """Make the node leave all caches alone."""
+    shutil.rmtree(Home(home).uv_caches, ignore_errors=True)

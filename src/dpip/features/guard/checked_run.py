@@ -1,0 +1,91 @@
+"""A tool's run in a home with rules: uv's caches are swept before, and its result is judged."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.features.guard.copies import Fault, NodeJudge
+from dpip.features.guard.environments import remember_environments, used_environments
+from dpip.features.guard.installs import Installs, copies_in, reused_environments
+from dpip.features.guard.rules import PackageBlocked, short_line
+from dpip.features.guard.uv_cache import UvCache, urls_in
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Sequence
+
+    from dpip.client.ipc.admin import Admin
+    from dpip.client.uv_caches import KnownCache
+    from dpip.features.guard.copies import Judgement
+
+MAX_NAMED = 20
+
+
+class CheckedRun:
+    """Create it before the command starts. Raises UvCacheNotCleaned, and the errors of the node."""
+
+    def __init__(self, command: Sequence[str], caches: Sequence[KnownCache], admin: Admin) -> None:
+        self._command = command
+        self._caches = caches
+        found = list(map(UvCache.read, caches))
+        for cache in found:
+            cache.remove(cache.forbidden(NodeJudge(admin)))
+        self._before = Installs(command, os.environ, found)
+
+    def judge_result(
+        self, admin: Admin, home: Path, environments: Collection[Path], warned: Collection[str]
+    ) -> PackageBlocked | None:
+        """Warn of all that the command has got against the rules, or that cannot be checked.
+
+        What its `environments` had before is searched for forbidden releases too. The user has
+        been `warned` of some projects. Returns the command's error if a new copy is blocked.
+        """
+        judge, caches = NodeJudge(admin), list(map(UvCache.read, self._caches))
+        new = Installs(self._command, os.environ, caches).since(self._before)
+        kept = {place for cache in caches for place in cache.environments}
+        remember_environments(home, {Path(copy.place) for copy in new} - kept)
+        reused = copies_in(reused_environments(self._command, os.environ, caches))
+        new += [copy for copy in reused if copy not in new]
+        old = [copy for copy in copies_in(environments) if copy not in new]
+        of_new = judge.examine(new, urls_in(caches, new), are_new=True)
+        # dpip's Python runs pip for others. The node seldom knows its packages, which need no note.
+        unchosen = _own_environment()
+        own = [copy for copy in old if copy.place == unchosen]
+        # Without uv's notes: for all that is installed, they take too long after each command.
+        of_old = judge.examine([copy for copy in old if copy not in own], {}, are_new=False)
+        lines = _described([*of_new, *of_old, *judge.forbidden(own)], warned)
+        sys.stderr.writelines(f"dpip: warning: {line}\n" for line in dict.fromkeys(lines))
+        for copy, fault, _ in of_new:
+            # The user's own project may be the mended fork of a blocked release.
+            if fault is Fault.BLOCKED and not copy.is_own_build:
+                name = short_line(copy.project)
+                return PackageBlocked(
+                    f"the command has got a blocked release of {name} without the node",
+                    hint="remove it; if a tool had it in its cache, clear that, as with"
+                    f" `uv cache clean {name}` or `pip cache purge`",
+                )
+        return None
+
+
+def _own_environment() -> str:
+    """Return the environment of dpip itself; "" if that is also the active one or the project's."""
+    own = os.path.realpath(sys.prefix)
+    return "" if own in map(os.path.realpath, used_environments((), os.environ)) else own
+
+
+def _described(judgements: Sequence[Judgement], warned: Collection[str]) -> Iterator[str]:
+    """Yield a line for each judgement, but one for all copies that a rule could not check."""
+    unchecked: dict[str, list[str]] = {}
+    for copy, fault, message in judgements:
+        if fault in {Fault.COOLDOWN, Fault.UNCHECKED} and copy.project in warned:
+            continue
+        if fault is Fault.UNCHECKED:
+            unchecked.setdefault(message, []).append(short_line(f"{copy.project}=={copy.version}"))
+        else:
+            yield f"installed in {short_line(copy.place)}: {message}"
+    for rule, releases in unchecked.items():
+        more = f" and {len(releases) - MAX_NAMED} more" if len(releases) > MAX_NAMED else ""
+        named = ", ".join(sorted(releases)[:MAX_NAMED])
+        yield f"not checked against {rule}, as the node does not know the files: {named}{more}"

@@ -1,0 +1,163 @@
+"""Finds what a command has installed or downloaded, by comparing folders before and after it.
+
+Tools have many options that take a package past the node, and gain more. None of them is listed
+here: whatever is new gets judged, however it came. Nor does this know which options name a folder.
+Each word of the command, and each variable of pip and uv, is taken for one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import platformdirs
+
+from dpip.base.http.pip_config import settings_on
+from dpip.client.command_files import option_values, read_files
+from dpip.client.processes import package_tool
+from dpip.features.guard.copies import archive_copy, installed_copy
+from dpip.features.guard.environments import installed, used_environments, uv_tools
+from dpip.simple.names import normalize, project_from_filename
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.features.guard.copies import Copy
+    from dpip.features.guard.uv_cache import UvCache
+
+MAX_BASES = 8
+"""Folders in a command against which its other words are resolved, as after `cd`."""
+_ENVIRONMENTS = ("*/pyvenv.cfg", ".[tn]ox/*/pyvenv.cfg")
+_PIP_FOLDERS = ("target", "prefix", "root", "dest", "wheel-dir", "python")
+_WITH_FOLDERS = ("PIP_", "UV_", "POETRY_", "PYTHONUSERBASE", "WORKON_HOME")
+
+
+class Installs:
+    """The packages at one moment in all places that a command may write to."""
+
+    def __init__(
+        self, command: Sequence[str], environ: Mapping[str, str], caches: Sequence[UvCache]
+    ) -> None:
+        self._found: dict[tuple[str, int, int], tuple[str, str, Path, Path | None]] = {}
+        """By real path, inode and time of change: project, version, path, and its environment."""
+        places = _places(command, environ)
+        for place in places:
+            with contextlib.suppress(OSError):
+                for project, version, info in installed(place):
+                    self._add(project, version, info, place)
+        for cache in caches:
+            for project, version, place, kept in cache.entries:
+                if kept is not None and place in cache.environments:
+                    self._add(project, version, kept, place)
+        if not {"download", "wheel"}.isdisjoint(_words(command)):
+            for path in (path for place in places for path in _children(place, "*")):
+                if name := project_from_filename(path.name):
+                    self._add(name, "", path, None)
+
+    def _add(self, project: str, version: str, path: Path, environment: Path | None) -> None:
+        # A project's own `NAME.egg-info` has no version, and is no installed package.
+        if version or environment is None:
+            with contextlib.suppress(OSError):
+                status = path.stat()
+                key = (os.path.realpath(path), status.st_ino, status.st_ctime_ns)
+                self._found.setdefault(key, (project, version, path, environment))
+
+    def since(self, earlier: Installs) -> list[Copy]:
+        """Return the copies that were not there earlier."""
+        new = (each for key, each in self._found.items() if key not in earlier._found)
+        return [
+            installed_copy(project, version, path, place) if place else archive_copy(path)
+            for project, version, path, place in new
+        ]
+
+
+def copies_in(environments: Iterable[Path]) -> list[Copy]:
+    """Return all that is installed in some environments."""
+    return [
+        installed_copy(project, version, info, place)
+        for place in environments
+        for project, version, info in installed(place)
+        if version
+    ]
+
+
+def reused_environments(
+    command: Sequence[str], environ: Mapping[str, str], caches: Sequence[UvCache]
+) -> set[Path]:
+    """Return the environments in uv's caches in which `uv run` or `uvx` may have run something.
+
+    uv leaves no trace of that. But it names the environment of a script after it, and that of a
+    tool has a package which the command names.
+    """
+    if package_tool(command) != "uv" or not ("run" in command or Path(command[0]).stem == "uvx"):
+        return set()
+    texts = [*command[1:], *read_files(command, Path.cwd(), environ).texts]
+    words = set(re.findall(r"\w[\w.-]*", " ".join(texts)))
+    names = {project_from_filename(word) or normalize(word.removesuffix(".py")) for word in words}
+    return {
+        place
+        for cache in caches
+        for project, _, place, _ in cache.entries
+        if place in cache.environments
+        and (project in names or normalize(place.name.rpartition("-")[0]) in names)
+    }
+
+
+def _words(command: Sequence[str]) -> list[str]:
+    """Return the words of a command, also within `sh -c`, `--option=VALUE` and `-tVALUE`."""
+    words = [part for word in command for part in (word, word.partition("=")[2])]
+    words += re.findall(r"""[^\s=;&|()'"]+""", " ".join(command))
+    words += [word[2:] for word in words if re.match(r"-\w.", word)]
+    return list(dict.fromkeys(filter(None, words)))
+
+
+def _places(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
+    """Return the existing folders that a command may install or download into."""
+    pip = settings_on(_PIP_FOLDERS, environ)
+    words = _words(command)
+    words += [value for name, value in environ.items() if name.startswith(_WITH_FOLDERS)]
+    words += [each.get(key, "") for each in pip.values.values() for key in _PIP_FOLDERS]
+    paths = [Path(os.path.expanduser(word)) for word in words]  # noqa: PTH111
+    bases = _folders([Path(), *paths])[:MAX_BASES]
+    named = [base / path for base in bases for path in paths]
+    # A program belongs to the environment above its `bin`, or on Windows to the one that it is in.
+    programs = [path.parent for path in named if os.path.isfile(path)]  # noqa: PTH113
+    programs += map(Path, os.get_exec_path(environ))
+    places = _folders([*bases, *named, *_usual_places(environ)])
+    places += [
+        path.parent
+        for place in places
+        for pattern in _ENVIRONMENTS
+        for path in _children(place, pattern)
+    ]
+    places += [*programs, *(folder.parent for folder in programs)]
+    places += used_environments(command, environ)
+    for root in filter(None, (*option_values(command, "--root"), pip.get("root"))):
+        places += [Path(root, *place.absolute().parts[1:]) for place in places]
+    return _folders(places)
+
+
+def _usual_places(environ: Mapping[str, str]) -> Iterator[Path]:
+    """Yield where tools install without being told: `pip --user`, and folders of environments."""
+    home = Path(os.path.expanduser("~"))  # noqa: PTH111
+    yield home / ".local"
+    yield from _children(home, "Library/Python/*")
+    yield from _children(home, "AppData/Roaming/Python/*")
+    yield uv_tools(environ)
+    yield platformdirs.user_cache_path("pypoetry", appauthor=False) / "virtualenvs"
+    yield platformdirs.user_data_path("virtualenvs", appauthor=False)
+
+
+def _folders(paths: Iterable[Path]) -> list[Path]:
+    # Unlike the method of `Path`, this takes any word, also one that is too long for a path.
+    found = filter(os.path.isdir, dict.fromkeys(paths))
+    return [Path(each) for each in dict.fromkeys(map(os.path.realpath, found))]
+
+
+def _children(folder: Path, pattern: str) -> list[Path]:
+    with contextlib.suppress(OSError):
+        return list(folder.glob(pattern))
+    return []

@@ -1,0 +1,214 @@
+"""Applies the rules to copies that tools have made, with or without the node (`copies.py`).
+
+A block of a name or a version needs nothing but those. Other rules are about files, and a copy
+seldom says which file it was. So it counts as each file of its release that it may have been. If
+the node knows no such file, the copy is reported as unchecked: it never passes for lack of facts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, TypeVar
+from urllib.parse import unquote, urlsplit
+
+from packaging.utils import InvalidWheelFilename, parse_wheel_filename
+
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import index_root, location_of, origin, without_credentials
+from dpip.base.popular_names import PROJECTS
+from dpip.features.guard.copies import Fault, Judgement, Suspects
+from dpip.features.guard.rules import NoticeKind, Subject, short_line, version_of
+from dpip.simple.page import Freshness, PageRequest
+from dpip.store.catalog.file_records import BY_URL
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
+
+    from dpip.features.guard.catalogs import Guards
+    from dpip.features.guard.copies import Copy
+    from dpip.node.core import NodeCore
+    from dpip.simple.model import File
+    from dpip.simple.page import Page
+    from dpip.store.catalog.file_records import FileRecord
+
+_T = TypeVar("_T")
+
+
+class RulesJudge:
+    """The Judge of a node, for one question. Create it in the event loop; use it in a thread."""
+
+    def __init__(self, guards: Guards, core: NodeCore) -> None:
+        self._guards = guards
+        self._guard = guards.main
+        self._core = core
+        self._loop = asyncio.get_running_loop()
+
+    def suspects(self, names: Collection[str]) -> Suspects:
+        """Return which of these projects, and what else, the rules may forbid."""
+        with_file, unknown = self._blocked_files()
+        found = [n for n in names if n in with_file or self._guard.block_rules(n).names_project]
+        return Suspects(found, unknown, self._core.index.routes().patterns())
+
+    def forbidden(self, copies: Sequence[Copy]) -> list[Judgement]:
+        """Return the copies that are blocked or foreign."""
+        with_file, unknown_hashes = self._blocked_files()
+        # A copy with such a hash says whose it is. With that page, the others are found too.
+        telling = (copy for copy in copies if not set(copy.hashes).isdisjoint(unknown_hashes))
+        if urls := {copy.project: copy.url for copy in telling}:
+            self._wait_for(self._look_up(urls, Freshness.CONFIRMED))
+            with_file, _ = self._blocked_files()
+        blocked = [found for copy in copies if (found := self._block(copy, with_file))]
+        return blocked + self._foreign([copy for copy in copies if not copy.is_own_build])
+
+    def examine(
+        self, copies: Sequence[Copy], seen_at: Mapping[str, str], *, are_new: bool
+    ) -> list[Judgement]:
+        """Return all that is wrong with copies, or cannot be checked.
+
+        `seen_at` has a URL from which a tool has got a file of a project. The cooldown is only for
+        copies that `are_new`.
+        """
+        has_cooldown = are_new and bool(self._guard.policy.longest_cooldown)
+        if has_cooldown or self._blocked_files()[1]:
+            unlisted = (c for c in copies if not (c.is_own_build or _on_pages(self._files(c))))
+            urls = {copy.project: copy.url or seen_at.get(copy.project, "") for copy in unlisted}
+            # A copy that no page will ever list must not cost a request in each command.
+            freshness = Freshness.CONFIRMED if are_new else Freshness.RECENT
+            self._wait_for(self._look_up(urls, freshness))
+        found = self.forbidden(copies)
+        _, unknown_hashes = self._blocked_files()
+        for copy in copies:
+            if copy.is_own_build or any(each.copy is copy for each in found):
+                continue
+            if has_cooldown and (young := self._cooldown(copy)):
+                found.append(young)
+            if unknown_hashes and not self._has_known_hash(copy):
+                found.append(Judgement(copy, Fault.UNCHECKED, "the blocked hashes"))
+        return found
+
+    def _wait_for(self, work: Coroutine[None, None, _T]) -> _T:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+    def _blocked_files(self) -> tuple[set[str], list[str]]:
+        """Return the projects with a file whose hash is blocked, and the hashes of no project."""
+        projects, unknown = set[str](), []
+        for sha256 in self._guard.policy.by_hash:
+            names = {name for guard in self._guards.all() for name, _ in guard.listings(sha256)}
+            projects |= names
+            if not any(names):
+                unknown.append(sha256)
+        return projects, unknown
+
+    def _files(self, copy: Copy) -> list[FileRecord]:
+        """Return the files of all indexes that a copy may have come from."""
+        name, release = copy.project, Subject(copy.project, copy.version).key
+        known = self._guard.catalog.files_of_all_indexes(name)
+        files = [f for f in known if Subject(name, version_of(name, f.filename)).key == release]
+        if copy.url:
+            filename = unquote(urlsplit(copy.url).path.rpartition("/")[2])
+            named = [file for file in files if file.filename == filename]
+            if copy.hashes:
+                # An index may give no hashes.
+                same = [file for file in files if file.sha256 in copy.hashes]
+                return same + [file for file in named if not file.sha256]
+            return named
+        # A wheel need not tell the truth about its tags. Then it may be any file.
+        return [file for file in files if _has_tags(file.filename, copy.tags)] or files
+
+    def _block(self, copy: Copy, with_blocked_file: Collection[str]) -> Judgement | None:
+        hashes = ["", *copy.hashes]
+        # Listing the files decodes a page, so it is done only where it can change the answer.
+        if copy.project in with_blocked_file:
+            hashes += [file.sha256 for file in self._files(copy) if file.sha256]
+        rules = self._guard.block_rules(copy.project)
+        notices = (rules.block(copy.version, "", sha256) for sha256 in hashes)
+        notice = next(filter(None, notices), None)
+        return Judgement(copy, Fault.BLOCKED, notice.message) if notice else None
+
+    def _foreign(self, copies: Sequence[Copy]) -> list[Judgement]:
+        left = [copy for copy in copies if not self._guard.is_public(copy.project)]
+        # The stored page usually has the copy, and then nobody waits for a source that is away.
+        for freshness in (Freshness.STORED, Freshness.RECENT):
+            pages = self._wait_for(self._pages({copy.project for copy in left}, freshness))
+            left = [copy for copy in left if not _is_listed(copy, pages.get(copy.project))]
+        text = "may be a stranger's: the name is private or routed, and its source has no such file"
+        return [Judgement(copy, Fault.FOREIGN, f"{_release(copy)} {text}") for copy in left]
+
+    def _cooldown(self, copy: Copy) -> Judgement | None:
+        name, listed = copy.project, _on_pages(self._files(copy))
+        is_unknown = not listed and bool(self._guard.rules(name).cooldown)
+        for index_url in dict.fromkeys(file.index_url for file in listed):
+            guard = self._guards.of(index_url)
+            filenames = {file.filename for file in listed if file.index_url == index_url}
+            for notice in guard.decisions(name):
+                if notice.kind is NoticeKind.COOLDOWN and notice.filename in filenames:
+                    return Judgement(copy, Fault.COOLDOWN, notice.message)
+            is_unknown = is_unknown or not filenames.isdisjoint(guard.of_unknown_age(name))
+        return Judgement(copy, Fault.UNCHECKED, "the cooldown") if is_unknown else None
+
+    def _has_known_hash(self, copy: Copy) -> bool:
+        # A private package that is not foreign is a file of its source.
+        if copy.hashes or not self._guard.is_public(copy.project):
+            return True
+        return any(file.sha256 for file in self._files(copy))
+
+    async def _look_up(self, urls: Mapping[str, str], freshness: Freshness) -> None:
+        """Fetch the pages of projects that are well known, or whose file has upstream's URL.
+
+        Any other name may be a secret of the user, as that of a wheel in a folder.
+        """
+        defaults, upstream = self._core.defaults, origin(self._core.index.upstream.url)
+        remote = {name: url for name, url in urls.items() if index_root(url.partition("?")[0])}
+        if remote:
+            await defaults.load()
+        public = [
+            name
+            for name, url in remote.items()
+            if origin(url) == upstream or defaults.is_at_public_index(location_of(url))
+        ]
+        await self._pages({*public, *(name for name in urls if name in PROJECTS)}, freshness)
+        await self._core.pages.writes.finish_all()
+
+    async def _pages(self, names: Iterable[str], freshness: Freshness) -> dict[str, Page]:
+        """Return the pages that the sources of projects have, without any filter."""
+        found = {}
+
+        async def get(name: str) -> None:
+            with contextlib.suppress(DpipError):
+                cache = self._core.pages.of_source(self._guard.source_of(name))
+                found[name] = await cache.get(PageRequest(name, freshness))
+
+        await asyncio.gather(*map(get, names))
+        return found
+
+
+def _release(copy: Copy) -> str:
+    return short_line(str(Subject(copy.project, copy.version)))
+
+
+def _on_pages(files: Iterable[FileRecord]) -> list[FileRecord]:
+    """Return the files that a page lists. Only a page says how old a file is."""
+    return [file for file in files if file.index_url not in BY_URL]
+
+
+def _has_tags(filename: str, tags: Collection[str]) -> bool:
+    """Return whether a file is a wheel with one of these tags; without tags, whether it is none."""
+    try:
+        return any(str(tag) in tags for tag in parse_wheel_filename(filename)[3])
+    except InvalidWheelFilename:
+        return not tags
+
+
+def _is_listed(copy: Copy, page: Page | None) -> bool:
+    """Return whether a page has the file of a copy; its version, if nothing else is known."""
+    release = Subject(copy.project, copy.version).key
+
+    def is_same(file: File) -> bool:
+        if copy.url:
+            return file.sha256 in copy.hashes or without_credentials(file.url) == copy.url
+        return Subject(copy.project, version_of(copy.project, file.filename)).key == release
+
+    with contextlib.suppress(DpipError):
+        return page is not None and any(map(is_same, page.content.project.files))
+    return False

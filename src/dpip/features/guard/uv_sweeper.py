@@ -1,0 +1,64 @@
+"""The node's part in keeping uv's caches clean, so that a new rule holds for plain uv at once."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.client.uv_caches import known_caches
+from dpip.features.guard.judge import RulesJudge
+from dpip.features.guard.uv_cache import UvCache
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from dpip.client.uv_caches import KnownCache
+    from dpip.features.guard.catalogs import Guards
+    from dpip.features.guard.copies import Judge
+    from dpip.node.core import NodeCore
+
+log = logging.getLogger(__name__)
+REPEAT = 600.0
+"""Seconds after which caches are swept again: uv also fills them without the node."""
+
+
+class UvSweeper:
+    """Sweeps the caches that the home knows (`client/uv_caches.py`)."""
+
+    def __init__(self, guards: Guards, core: NodeCore) -> None:
+        self._guards = guards
+        self._core = core
+        self._sweeping = asyncio.Lock()
+        self._swept: object = None
+        """The rules, the caches and the period of time of the last sweep."""
+
+    async def sweep_if_due(self) -> None:
+        """Remove what the rules forbid, if they or the known caches have changed."""
+        async with self._sweeping:
+            policy, routes = self._guards.main.policy, self._core.index.routes()
+            if not policy.has_blocks and routes.sources == {DEFAULT_SOURCE}:
+                self._swept = None
+                return
+            caches = known_caches(self._core.settings.home)
+            # Not `policy.version`, which also grows with each command that has a lock file.
+            rules = (policy.blocks, policy.advisories.version, policy.team_serial, routes)
+            state = (rules, [each.folder for each in caches], time.monotonic() // REPEAT)
+            if state != self._swept:
+                for cache in caches:
+                    await asyncio.to_thread(_sweep, cache, RulesJudge(self._guards, self._core))
+                self._swept = state
+
+
+def _sweep(known: KnownCache, judge: Judge) -> None:
+    try:
+        cache = UvCache.read(known)
+        forbidden = cache.forbidden(judge)
+        cache.remove(forbidden)
+    except DpipError as error:
+        # The rule itself is in force, and the node is sound. `dpip doctor` fails.
+        log.warning("%s: %s", known.folder, error.message)
+        return
+    for message in dict.fromkeys(each.message for each in forbidden):
+        log.warning("removed from uv's cache %s: %s", known.folder, message)
