@@ -20,6 +20,7 @@ import dpip
 from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.cli.command_table import COMMANDS
+from dpip.features.guard.guarantees import GUARANTEES, Cell, Outcome, Way
 from dpip.resolver.formats.lockfile import JSON_FIELDS
 
 if TYPE_CHECKING:
@@ -98,6 +99,17 @@ def json_fields() -> list[str]:
     return [_row(f"`{name}`", *about) for name, about in JSON_FIELDS.items()]
 
 
+def guarantees() -> list[str]:
+    """Return a row for each rule and source."""
+    rows = dict.fromkeys((cell.rule, cell.source) for cell in GUARANTEES)
+    shown = {None: "n/a", Outcome.NOT_GUARDED: f"**{Outcome.NOT_GUARDED}**"}
+    outcomes = ([GUARANTEES.get(Cell(*row, way)) for way in Way] for row in rows)
+    return [
+        _row(*row, *(shown.get(each, str(each)) for each in found))
+        for row, found in zip(rows, outcomes, strict=True)
+    ]
+
+
 def _table(rows: Callable[[], list[str]], *head: str) -> Callable[[], list[str]]:
     return lambda: [_row(*head), _row(*["---"] * len(head)), *rows()]
 
@@ -106,6 +118,7 @@ GENERATED = {
     "resolve-json": _table(json_fields, "field", "type", "meaning"),
     "errors": _table(errors, "slug", "exit code", "what happened", "what to do"),
     "commands": _table(commands, "command", "does"),
+    "guarantees": _table(guarantees, "rule", "the file comes from", *Way),
     "settings": setting_sections,
     "python-api": api_sections,
 }

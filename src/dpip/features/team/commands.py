@@ -26,6 +26,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import control
+from dpip.features.guard.guarantees import gap_lines
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.private.commands import add_token, period
 from dpip.features.team.client import TeamClient, TeamError
@@ -142,6 +143,7 @@ def _join(args: argparse.Namespace) -> Result:
         record.is_for_team = True
         done = setup.set_up(settings.load(), record, as_service=not args.no_service)
         lines += setup.describe(done, dry_run=False)
+    lines += gap_lines()
     if not has_same_index:
         lines.append("The team's node uses another index, so public pages come from your own.")
     lines.append(

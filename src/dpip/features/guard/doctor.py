@@ -1,0 +1,77 @@
+"""What `dpip doctor` says about the rules: where they are broken, and where they end."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base.errors import DpipError
+from dpip.cli.additions import DoctorReport
+from dpip.client import control
+from dpip.client.ipc.admin import Admin
+from dpip.client.uv_caches import caches_of_command, known_caches, remember_caches
+from dpip.features.guard.copies import Fault, NodeJudge
+from dpip.features.guard.environments import remember_environments, used_environments
+from dpip.features.guard.guarantees import gap_lines, gaps
+from dpip.features.guard.in_force import is_guarded
+from dpip.features.guard.installs import copies_in
+from dpip.features.guard.uv_cache import UvCache, urls_in
+from dpip.store.routing_table import has_rules
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.settings import Settings
+
+
+class Breach(NamedTuple):
+    """Something that is against the rules. `fails`: the command exits with 1."""
+
+    message: str
+    hint: str
+    fails: bool = True
+
+
+def examine_rules(settings: Settings) -> DoctorReport:
+    """Fail if a blocked release is installed here, or if a cache of uv has a forbidden one.
+
+    In a home with rules this starts the node, which alone can tell.
+    """
+    if not (is_guarded(settings) or has_rules(settings.home)):
+        return DoctorReport({"forbidden": [], "not_guarded": []}, [])
+    try:
+        found = list(dict.fromkeys(_breaches(settings)))
+    except DpipError as error:
+        found = [Breach(f"nothing was checked against the rules: {error.message}", error.hint)]
+    lines = []
+    for message, hint, fails in found:
+        lines += [f"{'problem' if fails else 'warning'}: {message}", f"    hint: {hint}"]
+    facts = {
+        "forbidden": [breach._asdict() for breach in found],
+        "not_guarded": [cell._asdict() for cell in gaps()],
+    }
+    return DoctorReport(facts, [*lines, *gap_lines()], failed=any(each.fails for each in found))
+
+
+def _breaches(settings: Settings) -> Iterator[Breach]:
+    home = settings.home
+    judge = NodeJudge(Admin(home, control.ensure_running(settings)))
+    environments = remember_environments(home, used_environments((), os.environ))
+    here = caches_of_command((), Path.cwd(), os.environ)
+    known = {each.folder: each for each in (*known_caches(home), *here)}
+    caches = list(map(UvCache.read, known.values()))
+    for cache in caches:
+        folder = cache.known.folder
+        hint = f"`dpip run -- uv cache dir --cache-dir {folder}` removes it"
+        for _, _, message in cache.forbidden(judge):
+            yield Breach(f"uv can still install from {folder}: {message}", hint)
+    copies = copies_in(sorted(environments))
+    for copy, fault, message in judge.examine(copies, urls_in(caches, copies), are_new=False):
+        # Each command reports what cannot be checked. That is nothing to fail for.
+        if fault is not Fault.UNCHECKED:
+            # A private package may rightly have come from its git repository.
+            fails, hint = fault is Fault.BLOCKED, f"uninstall {copy.project} there"
+            yield Breach(f"installed in {copy.place}: {message}", hint, fails)
+    # From now on, the node keeps them clean.
+    remember_caches(home, here)

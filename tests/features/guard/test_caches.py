@@ -1,0 +1,213 @@
+"""The caches of pip and uv, and the check after a command, beyond `test_guarantees.py`."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from tests.features.guard.records import ask, command
+from tests.features.guard.test_one_node import NEW, OLD, home, index  # noqa: F401 - fixtures
+from tests.node.nodes import dpip, node
+from tests.node.uploading import token, upload
+from tests.programs import require
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
+
+from dpip.client.uv_caches import KnownCache, caches_of_command, remember_caches
+from dpip.features.guard.copies import Copy, Fault, Judgement
+from dpip.features.guard.installs import Installs
+from dpip.features.guard.uv_cache import UvCache, UvCacheNotCleaned
+
+# ruff: noqa: F811 - the fixtures above
+SCRIPT = "# /// script\n# dependencies = ['{}']\n# ///\nprint('ran')\n"
+
+
+@pytest.fixture
+def cache(home: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.delenv("UV_NO_CACHE")
+    monkeypatch.setenv("UV_CACHE_DIR", str(Path("uv-cache").absolute()))
+    return Path("uv-cache").resolve()
+
+
+def uv(*words: str, program: str = "uv") -> bool:
+    """Run uv without dpip; return whether it has succeeded."""
+    return (
+        subprocess.run([require(program, f"{program}/bin/uv"), *words], check=False).returncode == 0
+    )
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(("user", "cleaner"), [("uv", "uv"), ("old-uv", "uv"), ("uv", "")])
+def test_a_block_takes_only_its_own_from_the_cache(
+    home: Path, index: FixtureIndex, cache: Path, user: str, cleaner: str
+) -> None:
+    """Also if another version of uv has filled the cache, or the node has no uv."""
+    index.add("other", wheel("other", "1.0"))
+    for name in ("demo", "other"):
+        Path(f"{name}_job.py").write_text(SCRIPT.format(name))
+    url = f"{index.origin}/packages/{NEW.filename}"
+    blocked = [
+        ("run", "demo_job.py"),
+        *(("tool", "run", "--from", each, "python", "-V") for each in ("demo", url)),
+    ]
+    unrelated = [
+        ("run", "other_job.py"),
+        ("pip", "install", "--reinstall", "--target=site", "other"),
+    ]
+    assert all(uv(*words, program=user) for words in (*blocked, *unrelated))
+    remember_caches(home, [KnownCache(cache, cleaner and str(require(cleaner)))])
+    with node(home):
+        command(home, "block", "demo==2.0", "--why", "steals tokens")
+    assert not any(uv("--offline", *words, program=user) for words in blocked)
+    assert all(uv("--offline", *words, program=user) for words in unrelated)
+    # The cache is sound: from the index itself, uv gets all of it again.
+    assert all(uv(*words, program=user) for words in blocked)
+
+
+@pytest.mark.process
+def test_a_block_of_the_team_reaches_the_cache_without_a_command(home: Path, cache: Path) -> None:
+    install, server = ("pip", "install", "--reinstall", "--target=site", "demo"), Path("server")
+    assert uv(*install)
+    remember_caches(home, [KnownCache(cache, str(require("uv")))])
+    with node(server.absolute()):
+        invitation = command(server, "invite").strip()
+        with node(home, DPIP_TEAM=invitation) as member:
+            assert ask(f"{member.simple}demo/")[0] == 200
+            assert uv("--offline", *install)
+            command(server, "block", "demo==2.0", "--why", "steals tokens")
+            until(lambda: "removed from uv's cache" in (home / "node.log").read_text())
+            assert not uv("--offline", *install)
+
+
+@pytest.mark.process
+def test_only_the_strangers_copy_of_a_private_release_is_removed(home: Path, cache: Path) -> None:
+    install = ("pip", "install", "--reinstall", "--target=site", "demo==2.0")
+    assert uv(*install)
+    with node(home) as running:
+        command(home, "rules", "route", "set", "demo", "private")
+        assert upload(running, token(running), wheel("demo", "2.0", size=9))[0] == 200
+        done = dpip("run", "--", str(require("uv")), *install)
+        assert "warning" not in done.stderr
+        assert Path("site/demo/data.bin").exists(), done.stderr
+        dpip("run", "--", str(require("uv")), "--version")
+        assert list(cache.rglob("data.bin"))
+
+
+@pytest.mark.process
+def test_doctor_fails_until_a_blocked_release_is_gone(home: Path, cache: Path) -> None:
+    assert uv("venv") and uv("pip", "install", "-p", ".venv", "demo")  # noqa: PT018
+    with node(home) as running:
+        command(home, "block", "demo==2.0", "--why", "steals tokens")
+        assert "Not seen: environments that only plain" in command(home, "rules", "who-has", "demo")
+        done = dpip("doctor")
+        assert done.returncode == 1
+        assert f"uv can still install from {cache}: demo==2.0 is blocked" in done.stdout
+        assert "plain pip and plain uv, all rules: an extra index" in done.stdout
+        running.run_tasks("guard: caches of uv")
+        done = dpip("doctor")
+        assert (done.returncode, "uv can still" in done.stdout) == (1, False)
+        assert f"installed in {Path('.venv').resolve()}: demo==2.0 is blocked" in done.stdout
+        shutil.rmtree(".venv")
+        assert dpip("doctor").returncode == 0
+
+
+@pytest.mark.process
+def test_a_download_from_a_folder_is_judged_and_its_name_stays_here(
+    home: Path, index: FixtureIndex
+) -> None:
+    Path("wheels").mkdir()
+    for archive in (NEW, wheel("secret", "1.0")):
+        Path("wheels", archive.filename).write_bytes(archive.content)
+    with node(home, DPIP_COOLDOWN="7 days"):
+        command(home, "block", NEW.sha256, "--why", "steals tokens")
+        done = dpip("download", "--no-index", "-f", "wheels", "-d", "got", "demo", "secret")
+    assert (done.returncode, "steals tokens" in done.stderr) == (1, True)
+    assert "cooldown, as the node does not know the files: secret==1.0" in done.stderr
+    assert index.count("/simple/secret") == 0
+
+
+@pytest.mark.process
+def test_pip_takes_no_page_from_its_cache(
+    home: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PIP_NO_CACHE_DIR")
+    monkeypatch.setenv("PIP_TRUSTED_HOST", "127.0.0.1")
+    index.switches.max_age = 600
+    download = (str(require("pip")), "download", "demo")
+    with node(home) as running:
+        for url in (index.url, running.simple):
+            subprocess.run([*download, "-i", url, "-d", "before"], check=True)
+        command(home, "block", "demo==2.0", "--why", "steals tokens")
+        subprocess.run([*download, "-i", running.simple, "-d", "after"], check=True)
+        assert dpip("run", "--", *download, "-d", "after").returncode == 0
+    assert [path.name for path in Path("after").iterdir()] == [OLD.filename]
+
+
+@pytest.mark.process  # pip is asked where its settings are
+@pytest.mark.parametrize(
+    ("words", "site"),
+    [
+        ("pip install --an-option-of-tomorrow=there", "there"),
+        ("pip install -tthere", "there"),
+        ("pip install --prefix there", "there/lib/python3.14/site-packages"),
+        ("pip install --root there", "there{home}/python/lib/python3.14/site-packages"),
+        ("pip install --user", ".local/lib/python3.14/site-packages"),
+        ("uv pip install --system", "python/lib/python3.14/site-packages"),
+        ("uv sync --project app", "app/.venv/lib/python3.14/site-packages"),
+        ("cd app && env UV_PROJECT_ENVIRONMENT=a/b uv sync", "app/a/b/Lib/site-packages"),
+    ],
+)
+def test_installs_are_found_wherever_the_command_puts_them(
+    words: str, site: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    for folder in ("python/bin", "app/.venv"):
+        Path(folder).mkdir(parents=True)
+    Path("app/.venv/pyvenv.cfg").touch()
+    arguments, environ = ["sh", "-c", words], {**os.environ, "PATH": f"{tmp_path}/python/bin"}
+    before = Installs(arguments, environ, [])
+    Path(site.format(home=tmp_path), "demo-2.0.dist-info").mkdir(parents=True)
+    [copy] = Installs(arguments, environ, []).since(before)
+    assert (copy.project, copy.version) == ("demo", "2.0")
+
+
+def test_the_caches_of_a_command(tmp_path: Path) -> None:
+    def folders(*words: str, **environ: str) -> list[str]:
+        environ |= {"XDG_CACHE_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path / "none")}
+        return [each.folder.name for each in caches_of_command(words, tmp_path, environ)]
+
+    assert folders("uv", "sync") == ["cache" if sys.platform == "win32" else "uv"]
+    assert folders("uv", "sync", UV_NO_CACHE="1") == []
+    (tmp_path / "uv.toml").write_text('cache-dir = "own"')
+    assert folders("uv", "sync", "--cache-dir=named") == ["named", "own"]
+    assert folders("env", "UV_CACHE_DIR=set", "uv", UV_CACHE_DIR="usual") == ["set", "usual"]
+    (tmp_path / "job.py").write_text("# /// script\n# tool.uv.cache-dir = 'inline'\n# ///\n")
+    assert folders("uv", "run", "job.py") == ["inline", "own"]
+    assert "set" in folders("sh", "-c", "UV_CACHE_DIR='set' uv sync")
+
+
+def test_only_the_parts_of_a_cache_are_searched(tmp_path: Path) -> None:
+    """A repository can name any folder as its cache, and have links in it."""
+    for folder in ("work", "archive-v0/abc"):
+        (tmp_path / folder / "demo-2.0.dist-info").mkdir(parents=True)
+    for link in ("linked-v1", "archive-v0/linked"):
+        (tmp_path / link).symlink_to(tmp_path / "work")
+    assert UvCache.read(KnownCache(tmp_path, "")).entries == []
+    (tmp_path / "CACHEDIR.TAG").write_text("Signature: 8a477f597d28d172789f06886806bc55")
+    [entry] = UvCache.read(KnownCache(tmp_path, "")).entries
+    assert entry.place == tmp_path / "archive-v0/abc"
+
+
+def test_a_cache_that_cannot_be_cleaned_stops_the_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Permissions would not keep root from deleting.
+    monkeypatch.setattr(shutil, "rmtree", lambda *_, **__: None)
+    blocked = Judgement(Copy("demo", "2.0", str(tmp_path)), Fault.BLOCKED, "")
+    with pytest.raises(UvCacheNotCleaned, match="demo"):
+        UvCache(KnownCache(tmp_path, "")).remove([blocked])
