@@ -83,7 +83,8 @@ def running(tmp_path: Path, upstream: FixtureIndex) -> Iterator[AnyNode]:
 @pytest.fixture
 def private(running: AnyNode, tmp_path: Path) -> AnyNode:
     """Return the node with private packages that need builds, one within another."""
-    secret = token(running)
+    names = ("acme-app", "acme-nested", "acme-simple", "acme-buildtool")
+    secret = token(running, *(f"--project={name}" for name in names))
     for archive in (
         source("acme-app", "acme-nested", "acme-buildtool"),
         source("acme-nested", "acme-buildtool"),

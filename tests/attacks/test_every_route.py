@@ -23,6 +23,7 @@ from dpip.store.content_store import opened
 BLOCKED, PRIVATE = wheel("demo", "1.0"), wheel("acme", "7.7")
 PATHS = [
     *("/simple", "/simple/", "/simple/NAME/"),
+    *("/private/", "/private/NAME/"),
     *("/files/SHA256/FILE", "/files/SHA256/FILE.metadata"),
     "/files/SHA256/other-1-py3-none-any.whl",
     "/packages/SHA256/FILE",

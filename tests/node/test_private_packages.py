@@ -100,7 +100,8 @@ def status(url: str, authorization: str = "", data: bytes | None = None) -> tupl
 
 def upload(running: AnyNode, folder: Path, size: int = 0) -> tuple[Archive, str]:
     """Publish a private package; return it and the token."""
-    token = dpip("private", "token", "add", "ci", DPIP_HOME=str(running.home)).stdout.strip()
+    add = ("private", "token", "add", "ci", "--project", "acme-tool")
+    token = dpip(*add, DPIP_HOME=str(running.home)).stdout.strip()
     made = wheel("acme_tool", "1.0", size=size)
     path = folder / made.filename
     path.write_bytes(made.content)

@@ -101,10 +101,11 @@ class Kept:
     def __init__(self) -> None:
         self.files: dict[str, str] = {}
 
-    async def accept(self, upload: Upload) -> None:
+    async def accept(self, upload: Upload) -> str:
         held = self.files.setdefault(upload.distribution.filename, upload.sha256)
         if held != upload.sha256:
             raise FileExists(f"{upload.distribution.filename} already exists")
+        return ""
 
 
 def post(app: UploadServer, body: bytes, secret: str = "s3", method: str = "POST") -> int:

@@ -41,5 +41,10 @@ class Invitation:
 
     @property
     def index_url(self) -> str:
-        """The index of the team's node, which projects name for their private packages."""
+        """The index of the team's node that has all projects."""
         return f"{self.url}/simple/"
+
+    @property
+    def private_url(self) -> str:
+        """The index that has only the team's projects. Projects name it before the public one."""
+        return f"{self.url}/private/"

@@ -30,7 +30,7 @@ from dpip.client.proxy import NodeAccess, OtherHosts, Proxy
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import ToolSettings
 from dpip.home import Home
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
 from dpip.store.routing_table import routes_at
 
 if TYPE_CHECKING:
@@ -83,8 +83,16 @@ class HomeNode:
         if file.url.startswith(f"{self.url}/"):
             return self.index_url
         source = self.routes.source_of(name)
+        if self.routes.extends(name):
+            # A lock file has one index for all files of a package, and some may be uploads.
+            source = self.routes.source_of(uploads_of(name))
+            if source == PRIVATE:
+                return self.index_url
         if source == TEAM:
-            return Invitation.parse(self.settings.team).index_url
+            team = Invitation.parse(self.settings.team)
+            return (
+                team.private_url if index_root(file.index) == team.private_url else team.index_url
+            )
         return file.index if source in {DEFAULT_SOURCE, PRIVATE} else without_credentials(source)
 
 

@@ -88,9 +88,8 @@ class NodeApplication:
 
         return [
             Route("/simple/", GET, Access.PROJECTS, lambda view: built.pages(view).root),
-            Route(
-                "/simple/{name:rest}", GET, Access.PROJECTS, lambda view: built.pages(view).project
-            ),
+            Route("/simple/{name:rest}", GET, Access.PROJECTS, built.project_pages),
+            Route("/private/{name:rest}", GET, Access.PROJECTS, built.private_index),
             Route("/files/{key}/{filename:rest}", GET, Access.FILES, built.archives),
             Route("/upstream/{location:rest}", GET, Access.PROJECTS, upstream),
             Route("/simple", GET, Access.PROJECTS, lambda _: redirect_to_root),

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, location_of
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.files.fetchers import FilesByProject
 from dpip.cache.files.restricted_files import PrivateFiles
@@ -43,9 +43,23 @@ class NamedSource:
     """The URL, ending in `/simple/`, by which projects name it as an index; "" if there is none."""
 
     def path_of(self, url: str) -> str | None:
-        """Return the path of a URL of this source, below `/simple/` or `/files/`."""
-        path = url.removeprefix(self.url.removesuffix("/simple/"))
-        return path if self.url and path.startswith(("/simple/", "/files/")) else None
+        """Return the path of a URL of this source, below `/simple/`, `/private/` or `/files/`."""
+        return self._below(url, self.url)
+
+    def path_at(self, location: str) -> str | None:
+        """Return the same for a location, which is "host/path"."""
+        return self._below(location, location_of(self.url)) if self.url else None
+
+    @property
+    def private_url(self) -> str:
+        """The URL of the index that has only its own names."""
+        return self.url and f"{self.url.removesuffix('/simple/')}/private/"
+
+    @staticmethod
+    def _below(text: str, index: str) -> str | None:
+        path = text.removeprefix(index.removesuffix("/simple/"))
+        is_below = path != text and path.startswith(("/simple/", "/private/", "/files/"))
+        return path if is_below else None
 
 
 class UpstreamLayer:

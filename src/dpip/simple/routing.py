@@ -3,6 +3,12 @@
 A client that looks in several indexes and takes the highest version can be tricked into installing
 a stranger's package with a private name. So each project has exactly one source. If it is private,
 no other source is asked, even if the project is missing there or the source is down.
+
+The owner can *extend* a public project: wheels that are uploaded for it then stand beside
+upstream's files. They do not become a second source of its name. They are a private project of
+their own, under a name that no index can have, such as "six+" (`uploads_of`). So they are stored,
+fetched and kept from strangers like all private files, and `node/extended_pages.py` shows the two
+pages as one.
 """
 
 from __future__ import annotations
@@ -27,6 +33,17 @@ _ANY = "*"
 PRIVATE = "private"
 TEAM = "team"
 """The source of the names that the team's node has itself, or routes to another index."""
+_UPLOADS = "+"
+
+
+def uploads_of(project: str) -> str:
+    """Return the name of the private page that has the uploads of an extended project."""
+    return project + _UPLOADS
+
+
+def project_of(page: str) -> str:
+    """Return the project that a page belongs to: its name, unless that is from `uploads_of`."""
+    return page.removesuffix(_UPLOADS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +83,9 @@ class Routes:
         exact = self.names.get(name)
         if exact is not None:
             return exact
+        if name.endswith(_UPLOADS):
+            # Also after the project has ceased to be extended: its files stay private.
+            return PRIVATE
         # Prefixes end at a separator: `acme-*` does not match `acmeology`.
         prefix = name
         while prefix:
@@ -73,6 +93,10 @@ class Routes:
                 return self.prefixes[prefix]
             prefix = prefix.rpartition("-")[0]
         return self.default
+
+    def extends(self, name: str) -> bool:
+        """Return whether a project comes from upstream, and may have uploads beside its files."""
+        return uploads_of(name) in self.names and self.source_of(name) == DEFAULT_SOURCE
 
     def patterns(self) -> dict[str, str]:
         """Return the table that `from_patterns` reads."""
@@ -87,11 +111,16 @@ class Routes:
 
 def _normalized(pattern: str) -> str:
     name = pattern.removesuffix(_ANY).rstrip("-_.") if pattern.endswith(_ANY) else pattern
-    if not is_valid_name(name) or (pattern.endswith(_ANY) and pattern[-2:-1] not in {"-", "_"}):
-        raise UsageError(
-            f"invalid route {pattern!r}", hint="use a project name, or a prefix such as acme-*"
-        )
+    lacks_separator = pattern.endswith(_ANY) and pattern[-2:-1] not in {"-", "_"}
+    if not is_valid_name(project_of(name)) or lacks_separator:
+        raise _invalid(pattern)
     return normalize(name)
+
+
+def _invalid(pattern: str) -> UsageError:
+    return UsageError(
+        f"invalid route {pattern!r}", hint="use a project name, or a prefix such as acme-*"
+    )
 
 
 class ProjectLister(Protocol):
@@ -132,12 +161,14 @@ async def _own(
     routes: Routes, source: str, lister: ProjectLister
 ) -> AsyncGenerator[ProjectEntry, None]:
     async for entry in lister.projects():
-        if routes.source_of(entry.key) == source:
+        if routes.source_of(entry.key) == source and not entry.key.endswith(_UPLOADS):
             yield entry
 
 
 def normalize_route(pattern: str, source: str) -> tuple[str, str]:
     """Return a normalized row of the routing table. Raises UsageError."""
+    if _UPLOADS in pattern:
+        raise _invalid(pattern)
     Routes.from_patterns({pattern: source})
     if source not in {DEFAULT_SOURCE, PRIVATE} and not source.startswith(("https://", "http://")):
         raise UsageError(
@@ -149,18 +180,19 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
     return normalize(pattern), source
 
 
+def is_of_team(pattern: str, team: Routes) -> bool:
+    """Return whether the routes of a team take all the names that a normalized pattern covers."""
+    if pattern == _ANY:
+        return team.default == TEAM
+    if not pattern.endswith(_ANY):
+        return team.source_of(pattern) == TEAM
+    return replace(team, names={}).source_of(_normalized(pattern)) == TEAM
+
+
 def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str, str]:
     """Return a routing table with the team's routes, and without own ones for the team's names."""
     routes = Routes.from_patterns(team)
-
-    def is_taken(pattern: str) -> bool:
-        if team.get(pattern) == TEAM or pattern == _ANY:
-            return team.get(pattern) == TEAM
-        if not pattern.endswith(_ANY):
-            return routes.source_of(pattern) == TEAM
-        return replace(routes, names={}).source_of(_normalized(pattern)) == TEAM
-
-    kept = {pattern: own[pattern] for pattern in own if not is_taken(pattern)}
+    kept = {pattern: own[pattern] for pattern in own if not is_of_team(pattern, routes)}
     own_routes = Routes.from_patterns(kept)
 
     def source(pattern: str) -> str:

@@ -254,8 +254,8 @@ class TokenStore(Protocol):
 class UploadReceiver(Protocol):
     """Stores validated uploads."""
 
-    async def accept(self, upload: Upload) -> None:
-        """Store the file durably and add it to its project page.
+    async def accept(self, upload: Upload) -> str:
+        """Store the file durably and add it to its project page; return a warning, or "".
 
         Uploading the same file again succeeds. Raises FileExists if the name has other content, and
         UploadForbidden if the project belongs to another source.

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.base.system.databases import DatabaseFormat
 from dpip.home import STATE_FORMAT, Home, protect
-from dpip.simple.routing import PRIVATE, add_team_routes
+from dpip.simple.routing import PRIVATE, add_team_routes, project_of
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 
 if TYPE_CHECKING:
@@ -151,10 +151,13 @@ class State:
 
     def routing_table(self) -> dict[str, str]:
         """Return all routes in force: the team's, then uploads, then the owner's."""
-        table = self._own_table()
-        for (routes,) in self.read("SELECT routes FROM teams WHERE is_joined"):
-            table = add_team_routes(table, json.loads(routes))
-        return table
+        table, of_team = self._own_table(), self.team_routes()
+        return add_team_routes(table, of_team) if of_team else table
+
+    def team_routes(self) -> dict[str, str]:
+        """Return the routes of the team that the home has joined, if any."""
+        rows = self.read("SELECT routes FROM teams WHERE is_joined")
+        return json.loads(rows[0][0]) if rows else {}
 
     def overridden(self) -> list[str]:
         """Return the uploaded names and own routes that the team's routes have replaced, sorted."""
@@ -169,9 +172,13 @@ class State:
         )
         return [entry for (entry,) in self.read(query)]
 
+    def uploaded_names(self) -> list[str]:
+        """Return the names that uploads have made private, whatever their routes say; sorted."""
+        uploaded = self.read("SELECT DISTINCT project FROM uploads ORDER BY project")
+        return [name for (name,) in uploaded if name == project_of(name)]
+
     def _own_table(self) -> dict[str, str]:
-        uploaded = self.read("SELECT DISTINCT project FROM uploads")
-        return self.routes() | {name: PRIVATE for (name,) in uploaded}
+        return self.routes() | dict.fromkeys(self.uploaded_names(), PRIVATE)
 
     def uploaded_hashes(self) -> set[str]:
         """Return the SHA-256 of all files ever uploaded, including deleted ones."""

@@ -59,11 +59,11 @@ async def run_import(
     loop, private = asyncio.get_running_loop(), PrivatePackages(node.stored.state)
     async with open_source(str(place), node.settings) as source:
 
-        def accept(name: str, files: list[ImportedFile]) -> None:
+        def accept(name: str, files: list[ImportedFile]) -> list[str]:
             accepting = node.features.private.uploads.accept_project(
                 name, files, source.name, "root"
             )
-            asyncio.run_coroutine_threadsafe(accepting, loop).result()
+            return asyncio.run_coroutine_threadsafe(accepting, loop).result()
 
         def yank(filename: str, reason: str) -> None:
             private.yank(filename, reason, "root")

@@ -45,6 +45,8 @@ def built(tmp_path: Path) -> Path:
 
 
 def secret(running: AnyNode, *flags: str) -> str:
+    """Return a token; by default one that may take acme-tool, which upstream has too."""
+    flags = flags or ("--project", "acme-tool")
     done = dpip("private", "token", "add", "ci", *flags, DPIP_HOME=str(running.home))
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()

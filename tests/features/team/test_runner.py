@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,16 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
+PROJECT = """
+[project]
+name = "shop"
+version = "0"
+dependencies = ["acme-tool", "demo"]
+
+[[tool.uv.index]]
+name = "team"
+url = "{node}/private/"
+"""
 
 
 def test_one_variable_gives_a_runner_the_packages_and_rules_of_its_team(tmp_path: Path) -> None:
@@ -21,7 +32,8 @@ def test_one_variable_gives_a_runner_the_packages_and_rules_of_its_team(tmp_path
     ):
         index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1"))
         index.add("acme-tool", wheel("acme-tool", "99.0"))
-        assert upload(server, token(server), wheel("acme-tool", "1.0", requires=["demo"]))[0] == 200
+        secret = token(server, "--project", "acme-tool")
+        assert upload(server, secret, wheel("acme-tool", "1.0", requires=["demo"]))[0] == 200
         command(home, "block", "demo==1.1", "--why", "steals tokens")
         invitation = command(home, "invite", "ci", "--json")["invitation"]
         done = dpip(
@@ -34,3 +46,31 @@ def test_one_variable_gives_a_runner_the_packages_and_rules_of_its_team(tmp_path
         "acme_tool-1.0",
         "demo-1.0",
     ]
+
+
+def test_a_lock_with_the_teams_index_and_a_patch_is_prefetched(tmp_path: Path) -> None:
+    home, project = tmp_path / "server", tmp_path / "shop"
+    archives = wheel("acme-tool", "1.0"), wheel("demo", "1.0+acme1")
+    with FixtureIndex() as index, node(home, "--index-url", index.url, port=0) as server:
+        index.add("demo", wheel("demo", "1.0"))
+        assert dpip("private", "extend", "demo", DPIP_HOME=str(home)).returncode == 0
+        for archive in archives:
+            assert upload(server, token(server), archive)[0] == 200
+        invitation = command(home, "invite", "ci", "--json")["invitation"]
+        member = {"DPIP_TEAM": invitation, "DPIP_INDEX_URL": index.url, "DPIP_PORT": "0"}
+        project.mkdir()
+        (project / "pyproject.toml").write_text(PROJECT.format(node=server.url))
+        lock = [
+            "resolve",
+            "-r",
+            str(project / "pyproject.toml"),
+            "-o",
+            str(project / "pylock.toml"),
+        ]
+        for words in (lock, ["prefetch", str(project)], ["prefetch", "--check", str(project)]):
+            done = dpip(*words, **member)
+            assert done.returncode == 0, done.stdout + done.stderr
+        packages = tomllib.loads((project / "pylock.toml").read_text())["packages"]
+        assert [(each["version"], each["index"].rstrip("/")) for each in packages] == [
+            (version, f"{server.url}/private") for version in ("1.0", "1.0+acme1")
+        ]

@@ -38,7 +38,7 @@ from dpip.features.guard.store import RulingLog, team_rules, team_serial
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.news.trust import key_hash
 from dpip.simple.names import project_from_filename
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of
 from dpip.store.catalog import deletions
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL
@@ -211,7 +211,9 @@ class Guard:
     def rules(self, name: str) -> ProjectRules:
         """Return the rules of the policy for a project."""
         policy, source = self.policy, self.source_of(name)
-        is_public, cooldown = source == DEFAULT_SOURCE, 0.0
+        # What is said about an extended project also holds for its uploads, but not the cooldown.
+        name = project_of(name)
+        is_public, cooldown = self.is_public(name), 0.0
         if policy.longest_cooldown and source not in _NO_INDEX:
             cooldown = policy.cooldown_of(name, self._upstream() if is_public else source)
         rulings = [r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)]

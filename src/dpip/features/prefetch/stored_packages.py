@@ -7,6 +7,7 @@ of --find-links belong to no index: `StoredUrls` has them.
 
 from __future__ import annotations
 
+import json
 import os
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
@@ -25,6 +26,7 @@ from dpip.base.http.pip_config import (
     user_environment,
 )
 from dpip.base.http.urls import index_root, location_of, origin
+from dpip.base.invitation import Invitation
 from dpip.client import control
 from dpip.client.installed_archives import import_cached, pip_cache
 from dpip.client.ipc.process import read_record
@@ -55,7 +57,7 @@ from dpip.resolver.stored import (
 from dpip.resolver.without_builds import not_fetched
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.names import project_from_filename
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, OWNER_URLS, UNVERIFIED, FileRecord
 from dpip.store.catalog.url_contents import (
     LINKS,
@@ -106,12 +108,21 @@ _ONLY_OWN = IndexOrder((OWN,))
 
 
 class StoredIndex:
-    """What a home has of one index. With a `guard`, what its rules withhold does not count."""
+    """What a home has of one index. With a `guard`, what its rules withhold does not count.
+
+    `is_extended` says which projects have uploads beside their files.
+    """
 
     def __init__(
-        self, index: str, catalog: Catalog, archives: Archives, guard: Guard | None = None
+        self,
+        index: str,
+        catalog: Catalog,
+        archives: Archives,
+        guard: Guard | None = None,
+        is_extended: Callable[[str], bool] = lambda _: False,
     ) -> None:
         self._index = index
+        self._is_extended = is_extended
         self._guard = guard
         self._catalog = catalog
         self._archives = archives
@@ -202,6 +213,10 @@ class StoredIndex:
 
     def _read_page(self, name: str) -> StoredProjectPage | None:
         stored = self._catalog.page(name)
+        if self._is_extended(name) and (uploads := self._catalog.page(uploads_of(name))):
+            page = json.loads(stored.json) if stored else {"name": name, "files": []}
+            page["files"] += json.loads(uploads.json)["files"]
+            return StoredProjectPage(json.dumps(page).encode(), name, OWN, self._index)
         if stored is None:
             return None
         return StoredProjectPage(stored.json, name, OWN, self._index)
@@ -344,13 +359,16 @@ class StoredIndexes:
         catalog: Catalog,
         archives: Archives,
         upstream: Collection[str | None],
+        routes: Routes,
         guards: Guards | None = None,
     ) -> None:
         self._catalog = catalog
         self._archives = archives
         self._upstream = upstream
         self._guards = guards
-        self.own = StoredIndex(OWN, catalog, archives, guards.main if guards else None)
+        self.own = StoredIndex(
+            OWN, catalog, archives, guards.main if guards else None, routes.extends
+        )
         self.urls = StoredUrls(catalog, archives, guards.of(OWNER_URLS) if guards else None)
         self._open = {OWN: self.own}
 
@@ -492,8 +510,9 @@ def stored_packages(
 ) -> Iterator[StoredPackages]:
     """Open what a running node stores. Raises HomeNotWritable and StoreDamaged."""
     with opened(home) as archives, Databases(home) as databases:
-        indexes = StoredIndexes(databases.catalog, archives, {upstream})
-        yield StoredPackages(indexes, frozenset(relayed), routes_at(home))
+        routes = databases.routes()
+        indexes = StoredIndexes(databases.catalog, archives, {upstream}, routes)
+        yield StoredPackages(indexes, frozenset(relayed), routes)
 
 
 @contextmanager
@@ -521,7 +540,7 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
             tasks, lambda url: url in known or not (url in upstream or is_node(url))
         )
         guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
-        indexes = StoredIndexes(catalog, archives, upstream, guards)
+        indexes = StoredIndexes(catalog, archives, upstream, routes, guards)
         yield StoredPackages(indexes, frozenset(extra), routes)
 
 
@@ -531,6 +550,8 @@ def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
     mirror = pip_index(settings.url, user_environment(os.environ))
     records = (catalog.page_record(name) for name, *_ in catalog.page_names()[:MAX_PAGES])
     urls = [settings.index_url or mirror, *(record.origin for record in records if record)]
+    if settings.team:
+        urls.append(Invitation.parse(settings.team).private_url)
     # A mirror stands in for the public index only if dpip has been told so, and not just pip.
     if (
         settings.index_url

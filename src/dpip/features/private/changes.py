@@ -8,9 +8,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
+from dpip.base.http.urls import without_credentials
 from dpip.features.private.packages import NoSuchToken, PrivatePackages, format_time
 from dpip.simple.archive_metadata import describe
-from dpip.simple.routing import PRIVATE, normalize_route
+from dpip.simple.model import is_valid_name
+from dpip.simple.names import normalize
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, normalize_route, uploads_of
 from dpip.simple.upload import Upload
 
 if TYPE_CHECKING:
@@ -59,3 +62,42 @@ def yank_upload(databases: Databases, filename: str, reason: str | None, user: s
 def delete_upload(databases: Databases, filename: str, user: str) -> str:
     """Delete an uploaded file; return its project. Raises NoSuchFile."""
     return PrivatePackages(databases.state).delete(filename, user)
+
+
+def extend_project(databases: Databases, project: str, user: str) -> str:
+    """Let uploads stand beside upstream's files; return their page, or "" if they do already.
+
+    Raises UsageError.
+    """
+    routes = databases.routes()
+    name = _own_name(routes, project)
+    if routes.extends(name):
+        return ""
+    PrivatePackages(databases.state).extend(name, user)
+    return uploads_of(name)
+
+
+def give_back_project(databases: Databases, project: str, user: str, delete: bool) -> str:
+    """Let upstream alone have a name; return the page of its former uploads. Raises UsageError."""
+    routes = databases.routes()
+    name = _own_name(routes, project)
+    if routes.source_of(name) == DEFAULT_SOURCE and not routes.extends(name):
+        raise UsageError(f"{name} already comes from upstream alone", hint="check the name")
+    PrivatePackages(databases.state).give_back(name, user, delete=delete)
+    return uploads_of(name)
+
+
+def _own_name(routes: Routes, project: str) -> str:
+    """Return a normalized name. Raises UsageError if it belongs to the team or another index."""
+    if not is_valid_name(project):
+        raise UsageError(f"{project!r} is not the name of a project")
+    name = normalize(project)
+    source = routes.source_of(name)
+    if TEAM in {source, routes.source_of(uploads_of(name))}:
+        raise UsageError(f"{name} comes from the team", hint="run this on the team's node")
+    if source not in {DEFAULT_SOURCE, PRIVATE}:
+        raise UsageError(
+            f"{name} is routed to {without_credentials(source)}",
+            hint=f"run `dpip rules route set {name} upstream` first",
+        )
+    return name

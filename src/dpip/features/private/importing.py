@@ -70,17 +70,22 @@ class ProjectResult:
     unverified: int = 0
     left_out: list[str] = field(default_factory=list)
     """Files that are no wheels or source distributions of the project: installers ignore them."""
+    at_upstream: list[str] = field(default_factory=list)
+    """Files of an extended project that are left out, because upstream has them."""
     problems: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class ImportTarget:
-    """The home that receives the packages. `accept` and `yank` let its node make the change."""
+    """The home that receives the packages. `accept` and `yank` let its node make the change.
+
+    `accept` returns the names of the files that it has left out, because upstream has them.
+    """
 
     private: PrivatePackages
     scratch: Path
     max_file_size: int
-    accept: Callable[[str, list[ImportedFile]], None]
+    accept: Callable[[str, list[ImportedFile]], list[str]]
     yank: Callable[[str, str], None]
 
 
@@ -158,7 +163,7 @@ class PackageImporter:
         results = [ProjectResult(name) for name in names]
         plans = await asyncio.gather(*map(self._plan, results))
         self._total = sum(len(new) for new, _ in plans)
-        if not (self._total or any(result.present or result.problems for result in results)):
+        if results and not (self._total or any(one.present or one.problems for one in results)):
             raise _has_no_packages(self._source)
         for result, (new, yanks) in zip(results, plans, strict=True):
             if dry_run:
@@ -205,9 +210,10 @@ class PackageImporter:
             if isinstance(each, BaseException):
                 raise each
             collected.append(each)
-        size = sum(Path(each.path).stat().st_size for each in collected)
-        await asyncio.to_thread(self._target.accept, result.name, collected)
-        result.imported, result.bytes = [file.filename for file in files], size
+        sizes = {each.filename: Path(each.path).stat().st_size for each in collected}
+        result.at_upstream = await asyncio.to_thread(self._target.accept, result.name, collected)
+        result.imported = [name for name in sizes if name not in result.at_upstream]
+        result.bytes = sum(sizes[name] for name in result.imported)
         result.undated = sum(each.uploaded is None for each in collected)
         result.unverified = sum(not file.hashes.keys() & HASHES for file in files)
         for each in collected:

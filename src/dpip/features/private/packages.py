@@ -3,6 +3,10 @@
 They are in `state.db`. Once a project was uploaded, its name is private, and upstream is never
 asked for it. Tokens are stored as SHA-256 hashes; as they are long and random, they need no slow
 hash function.
+
+The column `project` of an upload names its page. For a project that the owner has extended or given
+back, that is `uploads_of` its name: such rows make no name private, but still say which file names
+have been used.
 """
 
 from __future__ import annotations
@@ -15,13 +19,14 @@ from dataclasses import astuple, dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, UsageError
 from dpip.simple.client import Fetched
 from dpip.simple.filenames import release_key
 from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.names import normalize
 from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, uploads_of
 from dpip.simple.upload import FileExists, TokenPermissions
 
 if TYPE_CHECKING:
@@ -76,8 +81,10 @@ class ImportedFile:
 class LogEntry:
     """Who did what to a file: "upload", "import", "yank", "unyank" or "delete".
 
+    For "extend" and "give-back", `filename` is the name of a project.
+
     `user` is the name of a token for uploads, else a user of the node's machine. The `reason` of an
-    import is its source.
+    import is its source, and that of an upload a warning.
     """
 
     filename: str
@@ -96,7 +103,19 @@ def _log(database: sqlite3.Connection, entry: LogEntry) -> None:
     database.execute("INSERT INTO upload_log VALUES (?,?,?,?,?)", astuple(entry))
 
 
-_RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project=?"
+_RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project IN (?,?)"
+"""The files of a project; takes `_pages` of its name."""
+
+
+def _pages(project: str) -> tuple[str, str]:
+    return project, uploads_of(project)
+
+
+def _page_of(database: sqlite3.Connection, project: str) -> str:
+    """Return the name of the page on which new uploads of a project are listed."""
+    query = "SELECT 1 FROM routes WHERE pattern=?"
+    is_extended = database.execute(query, (uploads_of(project),)).fetchone()
+    return uploads_of(project) if is_extended else project
 
 
 def _earlier_upload(
@@ -169,7 +188,7 @@ class PrivatePackages:
 
     # Files
 
-    def add_file(self, upload: Upload, now: str) -> bool:
+    def add_file(self, upload: Upload, now: str, warning: str = "") -> bool:
         """List an uploaded file; return whether it is new.
 
         Raises FileExists if the name was ever used for other content, in any spelling. That
@@ -178,7 +197,7 @@ class PrivatePackages:
         made = upload.distribution
         filename = made.filename
         with self._state.transaction() as database:
-            rows = database.execute(_RELEASED, (made.name,)).fetchall()
+            rows = database.execute(_RELEASED, _pages(made.name)).fetchall()
             if earlier := _earlier_upload(rows, filename, upload.sha256):
                 filename, deleted = earlier
                 if not deleted:
@@ -186,18 +205,18 @@ class PrivatePackages:
             database.execute(
                 "REPLACE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,NULL,?,0)",
                 (
-                    filename, made.name, made.version, upload.sha256, upload.size,
-                    made.requires_python, made.metadata, made.is_wheel, now, upload.owner,
-                    upload.attestations,
+                    filename, _page_of(database, made.name), made.version, upload.sha256,
+                    upload.size, made.requires_python, made.metadata, made.is_wheel, now,
+                    upload.owner, upload.attestations,
                 ),
             )  # fmt: skip
-            _log(database, LogEntry(filename, now, "upload", upload.owner, ""))
+            _log(database, LogEntry(filename, now, "upload", upload.owner, warning))
         return True
 
     def add_project(
         self, files: Iterable[tuple[ImportedFile, Upload]], source: str, now: str
     ) -> None:
-        """List imported files, all or none. A route of their project's name is removed.
+        """List imported files, all or none. A name that becomes private loses its route.
 
         Unlike an upload, a release may have several sdists, as on the index that it comes from.
         Raises FileExists if a name has other content.
@@ -205,6 +224,7 @@ class PrivatePackages:
         with self._state.transaction() as database:
             for file, upload in files:
                 made = upload.distribution
+                page = _page_of(database, made.name)
                 query = "SELECT sha256 FROM uploads WHERE filename=?"
                 if earlier := database.execute(query, (file.filename,)).fetchone():
                     if earlier[0] != file.sha256:
@@ -213,39 +233,68 @@ class PrivatePackages:
                 database.execute(
                     "INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?,NULL,0)",
                     (
-                        file.filename, made.name, made.version, file.sha256, upload.size,
+                        file.filename, page, made.version, file.sha256, upload.size,
                         made.requires_python, made.metadata, made.is_wheel, file.uploaded or now,
                         upload.owner, file.yanked,
                     ),
                 )  # fmt: skip
                 _log(database, LogEntry(file.filename, now, "import", upload.owner, source))
-                database.execute("DELETE FROM routes WHERE pattern=?", (made.name,))
+                if page == made.name:
+                    database.execute("DELETE FROM routes WHERE pattern=?", (made.name,))
+
+    # Names
+
+    def extend(self, project: str, user: str) -> None:
+        """Let a project come from upstream, with its uploads beside upstream's files."""
+        with self._state.transaction() as database:
+            _hand_over(database, project, "extend", user)
+            database.execute("REPLACE INTO routes VALUES (?,?)", (uploads_of(project), PRIVATE))
+
+    def give_back(self, project: str, user: str, *, delete: bool) -> None:
+        """Let a project come from upstream alone. Raises UsageError if it has files to `delete`."""
+        now, listed = format_time(datetime.now(UTC)), f"{_RELEASED} AND NOT deleted"
+        with self._state.transaction() as database:
+            files = [row[1] for row in database.execute(listed, _pages(project)).fetchall()]
+            if files and not delete:
+                raise UsageError(
+                    f"{project} still has uploaded files, such as {files[0]}",
+                    hint=f"keep them beside upstream's with `dpip private extend {project}`, or"
+                    " use --delete",
+                )
+            for filename in files:
+                database.execute("UPDATE uploads SET deleted=1 WHERE filename=?", (filename,))
+                _log(database, LogEntry(filename, now, "delete", user, ""))
+            _hand_over(database, project, "give-back", user)
+            database.execute("DELETE FROM routes WHERE pattern=?", (uploads_of(project),))
+
+    # What is listed
 
     def released(self, project: str) -> dict[str, str]:
         """Return the SHA-256 of each file of a project by its name, including deleted files."""
-        return {name: sha256 for sha256, name, _ in self._state.read(_RELEASED, project)}
+        return {name: sha256 for sha256, name, _ in self._state.read(_RELEASED, *_pages(project))}
 
     def changed_files(self, project: str) -> set[str]:
         """Return the names of a project's files that are yanked or deleted, or were unyanked."""
         rows = self._state.read(
-            "SELECT filename FROM uploads WHERE project=? AND (yanked IS NOT NULL OR deleted"
+            "SELECT filename FROM uploads WHERE project IN (?,?) AND (yanked IS NOT NULL OR deleted"
             " OR filename IN (SELECT filename FROM upload_log WHERE action='unyank'))",
-            project,
+            *_pages(project),
         )
         return {filename for (filename,) in rows}
 
     def log(self, project: str | None = None) -> list[LogEntry]:
         """Return who did what to the files of a normalized project, or of all; oldest first."""
         rows = self._state.read(
-            "SELECT upload_log.* FROM upload_log JOIN uploads USING (filename)"
-            " WHERE project=COALESCE(?, project) ORDER BY at, upload_log.rowid",
-            project,
+            "SELECT upload_log.* FROM upload_log LEFT JOIN uploads USING (filename)"
+            " WHERE ? OR COALESCE(project, filename) IN (?,?) ORDER BY at, upload_log.rowid",
+            project is None,
+            *_pages(project or ""),
         )
         return [LogEntry(*row) for row in rows]
 
     def check_file(self, project: str, filename: str, sha256: str) -> None:
         """Raise FileExists if `add_file` would."""
-        _earlier_upload(self._state.read(_RELEASED, project), filename, sha256)
+        _earlier_upload(self._state.read(_RELEASED, *_pages(project)), filename, sha256)
 
     def restore_file(self, file: File, made: Distribution) -> None:
         """List a file again from its page after `state.db` was lost; without its uploader."""
@@ -264,7 +313,7 @@ class PrivatePackages:
         return bool(self._state.read("SELECT 1 FROM uploads WHERE project=? LIMIT 1", project))
 
     def projects(self) -> list[str]:
-        """Return all private project names, sorted."""
+        """Return the names of all pages with uploads, sorted."""
         return [
             n for (n,) in self._state.read("SELECT DISTINCT project FROM uploads ORDER BY project")
         ]
@@ -291,6 +340,11 @@ class PrivatePackages:
         """Return the name of the token that each file was uploaded with, by file name."""
         return dict(self._state.read("SELECT filename, owner FROM uploads"))
 
+    def is_yanked_for(self, filename: str, reason: str | None) -> bool:
+        """Return whether a file is listed, and yanked for a reason; not yanked for None."""
+        query = "SELECT 1 FROM uploads WHERE filename=? AND NOT deleted AND yanked IS ?"
+        return bool(self._state.read(query, filename, reason))
+
     def has_file(self, sha256: str) -> bool:
         """Return whether a file with this SHA-256 was ever uploaded."""
         return bool(self._state.read("SELECT 1 FROM uploads WHERE sha256=? LIMIT 1", sha256))
@@ -314,6 +368,13 @@ class PrivatePackages:
             _log(database, entry)
             query = "SELECT project FROM uploads WHERE filename=?"
             return str(database.execute(query, (entry.filename,)).fetchone()[0])
+
+
+def _hand_over(database: sqlite3.Connection, project: str, action: str, user: str) -> None:
+    """Make upstream the source of a name, even below a private prefix, and log that."""
+    database.execute("UPDATE uploads SET project=? WHERE project=?", (uploads_of(project), project))
+    database.execute("REPLACE INTO routes VALUES (?,?)", (project, DEFAULT_SOURCE))
+    _log(database, LogEntry(project, format_time(datetime.now(UTC)), action, user, ""))
 
 
 class PrivatePages:

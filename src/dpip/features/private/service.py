@@ -11,6 +11,7 @@ from dpip.base.handlers.requests import GET
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.private import changes
 from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages
+from dpip.features.private.public_names import listed_by
 from dpip.features.private.uploads import PrivateUploads
 from dpip.node.access.policy import Access, Route
 from dpip.node.index import NamedSource
@@ -49,12 +50,15 @@ class PrivateService(Service):
         operation = core.changes.operation
         self.changes: Operations = {
             "import_project": self.import_project,
+            "public_names": self.public_names,
             **operation(changes.add_token),
             **operation(changes.remove_token),
             # These return the project whose page they have changed.
             **operation(changes.add_upload, then=self._refresh),
             **operation(changes.yank_upload, then=self._refresh),
             **operation(changes.delete_upload, then=self._refresh),
+            **operation(changes.extend_project, then=self._refresh),
+            **operation(changes.give_back_project, then=self._refresh),
         }
 
     def is_token(self, secret: str) -> bool:
@@ -70,23 +74,31 @@ class PrivateService(Service):
         for name in await asyncio.to_thread(self.packages.projects):
             await self._refresh(name)
 
+    async def public_names(self, names: list[str]) -> AsyncIterator[Any]:
+        """Yield once: those names that upstream lists, or None if its list cannot be had."""
+        found = await listed_by(self._core.index.upstream, names)
+        yield {"names": None if found is None else sorted(found)}
+
     async def import_project(
-        self, name: str, files: list[dict[str, Any]], source: str, user: str
+        self, name: str, files: list[dict[str, Any]], source: str, user: str, takes_name: bool
     ) -> AsyncIterator[Any]:
         """Store and list the `ImportedFile`s of a project. Yields once, when that is done."""
 
-        async def accept() -> None:
+        async def accept() -> list[str]:
             imported = msgspec.convert(files, list[ImportedFile])
-            await self.uploads.accept_project(name, imported, source, user)
+            left_out = await self.uploads.accept_project(
+                name, imported, source, user, takes_name=takes_name
+            )
             await self._core.changes.reload_rules()
+            return left_out
 
         # If the command is interrupted, what was listed must still be applied.
-        await asyncio.shield(accept())
-        yield {"done": True}
+        yield {"left_out": await asyncio.shield(accept())}
 
     async def _refresh(self, name: str) -> None:
         # The team's page may have taken the place of an uploaded project.
-        if self._core.index.routes().source_of(name) == PRIVATE:
+        is_own = self._core.index.routes().source_of(name) == PRIVATE
+        if is_own and await asyncio.to_thread(self.packages.has_project, name):
             await self._core.pages.of_source(PRIVATE).refresh(name)
 
     def _upload_server(self, _: View) -> Endpoint:

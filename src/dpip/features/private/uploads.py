@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -17,22 +18,24 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
 from dpip.features.private.packages import format_time
+from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
 from dpip.home import disk_errors
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.archive_metadata import describe
-from dpip.simple.filenames import is_distribution_of
+from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, uploads_of
 from dpip.simple.upload import FileExists, Upload, UploadForbidden
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import ipfs_errors
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Hashable, Sequence
 
     from dpip.features.private.packages import ImportedFile, PrivatePackages
     from dpip.node.core import NodeCore
 
+log = logging.getLogger(__name__)
 READ_SIZE = 2**20
 
 
@@ -45,38 +48,80 @@ class PrivateUploads:
         self._archives = core.stored.contents.files
         self._catalog = core.stored.catalog
         self._routes = core.index.routes
+        self._upstream = core.index.upstream
         self._pages = core.pages
         self._private_files = core.index.private_files
 
-    async def accept(self, upload: Upload) -> None:
-        """Store and list an upload durably. Raises FileExists and UploadForbidden."""
-        name = upload.distribution.name
-        self._check_source(name, is_named=upload.is_named)
+    async def accept(self, upload: Upload) -> str:
+        """Store and list an upload durably; return a warning, or "".
+
+        Raises FileExists and UploadForbidden.
+        """
+        name, filename, warning = upload.distribution.name, upload.distribution.filename, ""
+        self._check_team(name)
+        if not self._routes().extends(name):
+            self._check_route(name)
+            warning = "" if upload.is_named else await self._check_not_public(name)
+        elif release_key(filename) in await self._of_upstream(name):
+            # Not FileExists, which `twine upload --skip-existing` takes for a success.
+            raise UploadForbidden(
+                f"upstream has {filename}, and an upload never replaces its files",
+                hint="give yours a local version, such as 1.0+acme1",
+            )
         now = datetime.now(UTC)
         await self._private_files.mark([upload.sha256])
-        is_new = await asyncio.to_thread(self._store_and_list, upload, now)
+        is_new = await asyncio.to_thread(self._store_and_list, upload, now, warning)
         # The owner may have downloaded the same file from the index that it is moving from.
         self._private_files.owner_files.discard(upload.sha256)
         if is_new:
-            self._routes.reload()
-            await self._pages.of_source(PRIVATE).refresh(name)
+            await self._apply(name)
+        return warning
 
     async def accept_project(
-        self, name: str, files: Sequence[ImportedFile], source: str, user: str
-    ) -> None:
+        self,
+        name: str,
+        files: Sequence[ImportedFile],
+        source: str,
+        user: str,
+        *,
+        takes_name: bool = False,
+    ) -> list[str]:
         """Store the imported files of a project, and then list all of them in one step.
 
+        Returns the names of those that are left out, because they would replace upstream's.
+        With `takes_name`, the owner wants them in place of upstream's project.
         Raises FileExists, and UploadForbidden if a file that is served now would be missing.
         """
         self._check_team(name)
-        await self._check_complete(name, files)
+        left_out = []
+        if self._routes().extends(name):
+            public = await self._of_upstream(name)
+            left_out = [file.filename for file in files if release_key(file.filename) in public]
+            files = [file for file in files if file.filename not in left_out]
+        elif not takes_name:
+            await self._check_complete(name, files)
         hashes = [file.sha256 for file in files]
         await self._private_files.mark(hashes)
         await asyncio.to_thread(self._store_project, name, files, source, user)
         for sha256 in hashes:
             self._private_files.owner_files.discard(sha256)
+        await self._apply(name)
+        return left_out
+
+    async def _apply(self, name: str) -> None:
         self._routes.reload()
-        await self._pages.of_source(PRIVATE).refresh(name)
+        page = uploads_of(name) if self._routes().extends(name) else name
+        if await asyncio.to_thread(self._private.has_project, page):
+            await self._pages.of_source(PRIVATE).refresh(page)
+
+    async def _of_upstream(self, name: str) -> set[Hashable]:
+        """Return the `release_key` of each file that upstream has of an extended project."""
+        try:
+            page = await self._pages.upstream.get(PageRequest(name, Freshness.CONFIRMED))
+        except DpipError:
+            # That is safe: on a page, upstream's file always wins (`node/extended_pages.py`).
+            return set()
+        return {release_key(file.filename) for file in (await page.decode()).files}
 
     async def _check_complete(self, name: str, files: Sequence[ImportedFile]) -> None:
         """Raise UploadForbidden unless the files include all that the name has now."""
@@ -114,17 +159,13 @@ class PrivateUploads:
         self._private.add_project(zip(files, uploads, strict=True), source, format_time(now))
 
     def _check_team(self, name: str) -> None:
-        if self._routes().source_of(name) == TEAM:
+        if TEAM in map(self._routes().source_of, (name, uploads_of(name))):
             raise UploadForbidden(
                 f"{name!r} comes only from the team's node", hint="publish it there"
             )
 
-    def _check_source(self, name: str, *, is_named: bool) -> None:
-        """Raise UploadForbidden if the project has another source.
-
-        Only local data is checked: a request to upstream would reveal the name.
-        """
-        self._check_team(name)
+    def _check_route(self, name: str) -> None:
+        """Raise UploadForbidden if the owner has routed a project to another source."""
         routes = Routes.from_patterns(self._private.routes())
         source, is_ours = routes.source_of(name), self._private.has_project(name)
         if source == PRIVATE:
@@ -132,22 +173,35 @@ class PrivateUploads:
         if name in routes.names or (source != DEFAULT_SOURCE and not is_ours):
             raise UploadForbidden(
                 f"{name!r} is routed to {without_credentials(source)}",
-                hint=f"run `dpip rules route set {name} private` first",
-            )
-        page = self._catalog.page_record(name)
-        is_served = page is not None and not page.absent and page.source != PRIVATE
-        if is_served and not is_ours and not is_named:
-            raise UploadForbidden(
-                f"{name!r} exists on the upstream index, and an upload would replace it",
-                hint=f"to replace it, run `dpip rules route set {name} private`, or use a token"
-                f" created with `--project {name}`",
+                hint=ways_on(name)
+                if source == DEFAULT_SOURCE
+                else f"run `dpip rules route set {name} private` first",
             )
 
-    def _store_and_list(self, upload: Upload, now: datetime) -> bool:
+    async def _check_not_public(self, name: str) -> str:
+        """Raise UploadForbidden if an upload would take a name from upstream; return a warning."""
+        if self._routes().source_of(name) != DEFAULT_SOURCE:
+            return ""
+        page = self._catalog.page_record(name)
+        is_served = page is not None and not page.absent and page.source != PRIVATE
+        public = {name} if is_served else await listed_by(self._upstream, [name])
+        if public is None:
+            log.warning("upload of %s: %s", name, NOT_CHECKED)
+            return NOT_CHECKED
+        if public:
+            # twine shows only the message.
+            raise UploadForbidden(
+                f"{name!r} exists on the upstream index, and an upload would replace it:"
+                f" {ways_on(name)}",
+                hint=f"a token that was created with `--project {name}` may also take the name",
+            )
+        return ""
+
+    def _store_and_list(self, upload: Upload, now: datetime, warning: str) -> bool:
         """Store and list an upload; return whether it is new. A refused archive is deleted."""
         is_new_archive = self._store(upload, now.timestamp())
         try:
-            new = self._private.add_file(upload, format_time(now))
+            new = self._private.add_file(upload, format_time(now), warning)
         except FileExists:
             if is_new_archive and not self._private.has_file(upload.sha256):
                 self._catalog.drop_archive(upload.sha256).result()

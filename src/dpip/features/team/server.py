@@ -33,7 +33,7 @@ from dpip.simple.model import MEDIA_PREFIX, is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import Freshness, PageRequest, PageResponse, Purpose
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.routing import DEFAULT_SOURCE, TEAM
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
 from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
@@ -124,7 +124,7 @@ class TeamServer:
 
     async def _page(self, question: AskPage) -> Answer:
         name = question.name
-        if not is_valid_name(name) or name != normalize(name):
+        if not is_valid_name(project_of(name)) or name != normalize(name):
             return Nothing()
         # A member whose rules are a moment behind must not take one kind of page for the other.
         if self._index.is_private(name):

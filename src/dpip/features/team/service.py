@@ -162,9 +162,8 @@ class TeamService(Service, Explainer):
         if index is None or self._core.index.routes().source_of(name) != TEAM:
             return refusal
         if refusal.error == NotOnThisIndex.slug:
-            return replace(
-                refusal, hint=f"name the team's index for it in the project: {index.url}"
-            )
+            url = index.client.invitation.private_url
+            return replace(refusal, hint=f"name the team's index in the project: {url}")
         if not index.client.is_connected:
             message = f"{name} comes only from the team's node, but {refusal.message}"
             return replace(refusal, message=message)

@@ -17,6 +17,7 @@ from dpip.simple.codecs import decode_json_page, file_key
 from dpip.simple.model import version_in
 from dpip.simple.names import normalize
 from dpip.simple.provenance import Provenance
+from dpip.simple.routing import project_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -147,7 +148,7 @@ class ReleaseReader:
         metadata = parse_metadata(body[:MAX_METADATA].decode(errors="replace").encode())
         needs = list(_needs(metadata))
         return ReleaseView(
-            name, record.source, project, version, versions, archives, metadata, needs
+            project_of(name), record.source, project, version, versions, archives, metadata, needs
         )
 
     def publishers(self, release: ReleaseView) -> dict[str, str]:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.routing import project_of
 
 if TYPE_CHECKING:
     from dpip.features.web.releases import ReleaseView
@@ -76,7 +77,8 @@ class SearchIndex:
             with self._database:
                 self._database.execute("DELETE FROM projects WHERE name=?", (name,))
                 try:
-                    if (release := self._read(name)) is not None:
+                    # Uploads beside upstream's files are found by the page of their project.
+                    if name == project_of(name) and (release := self._read(name)) is not None:
                         self._add(release)
                 except (UpstreamInvalid, ValueError) as error:
                     log.info("%s is left out of the search index: %s", name, error)

@@ -17,6 +17,7 @@ from dpip.client.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup import uv_values
 from dpip.features.guard.rules import WITHHELD
 from dpip.features.mirror.sync import queue
+from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.status import rules_age
 from dpip.features.web.display import plot_week
 from dpip.features.web.network import PeerView, arrange, read_peers
@@ -27,6 +28,7 @@ from dpip.features.web.visitors import may_describe
 from dpip.home import Home
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
+from dpip.simple.routing import project_of, uploads_of
 from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
     from dpip.features.web.search import IsVisible
     from dpip.features.web.site import WebSite
     from dpip.features.web.visitors import Visitor
+    from dpip.simple.model import File
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -124,11 +127,13 @@ class Views:
 
     async def project(self, visitor: Visitor, url: str, name: str, version: str = "") -> View:
         """Show a release. A hidden project is answered like one that is not stored."""
-        name, visible = normalize(name), self._visible(visitor)
-        record = await self.run(self._catalog.page_record, name)
+        name, visible = project_of(normalize(name)), self._visible(visitor)
         release = None
-        if record is not None and visible(name, record.source):
-            release = await self.run(self._releases.read, name, version)
+        # An extended project may have nothing but uploads here, or this version only among them.
+        for page in (name, uploads_of(name)):
+            record = await self.run(self._catalog.page_record, page)
+            if release is None and record is not None and visible(page, record.source):
+                release = await self.run(self._releases.read, page, version)
         if release is None:
             raise ProjectNotFound(
                 f"this node does not have {name} {version}"[:200].strip(),
@@ -147,6 +152,7 @@ class Views:
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
             "withheld": {one.version: one.kind for one in notices if one.kind in WITHHELD},
+            "uploads": await self.run(self._uploads, name) if visitor.is_reader else [],
             "publishers": await self.run(self._releases.publishers, release),
             "known": await self.run(self._search.known, visible, needs),
             "needed_by": await self.run(self._search.needed_by, visible, name, PAGE_SIZE),
@@ -186,6 +192,14 @@ class Views:
 
     async def _peers(self) -> list[PeerView]:
         return await self.run(read_peers, self._site.settings, self._site.peers.report())
+
+    def _uploads(self, name: str) -> list[tuple[File, str]]:
+        """Return the files that stand beside upstream's, each with its uploader, if known."""
+        if not self._site.index.routes().extends(name):
+            return []
+        page = self._catalog.project(uploads_of(name))
+        uploaders = PrivatePackages(self._site.stored.state).uploaders()
+        return [(file, uploaders.get(file.filename, "")) for file in (page.files if page else ())]
 
     def _visible(self, visitor: Visitor) -> IsVisible:
         return partial(visitor.may_see, self._site.index.routes())

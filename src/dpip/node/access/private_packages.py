@@ -120,6 +120,16 @@ class FileAccessControl:
 
     async def answer(self, request: Request, key: str, filename: str) -> Response:
         """Return a file. For everybody but readers, private files do not exist."""
+        try:
+            return await self._answer(request, key, filename)
+        except FileNotFound as error:
+            if self._readers.is_allowed(request):
+                raise
+            # For all missing files, so that it tells nothing. Tools show only the message.
+            message = f"{error.message}; private files need `dpip join`, or a token"
+            raise type(error)(message, hint=error.hint, **error.context) from None
+
+    async def _answer(self, request: Request, key: str, filename: str) -> Response:
         file, is_cross_site = RequestedFile.of(request, key, filename), request.get(CROSS_SITE)
         if not self._private_files.is_private(key):
             if is_cross_site:

@@ -64,7 +64,8 @@ class DefaultIndexes:
         urls = [self._index.upstream.url]
         if self.public and (self.replaces(self.roots[-1]) or len(set(self.roots)) == 1):
             urls.append(self.public.url)
-        named = [source.url for source in self._index.named_sources.values() if source.url]
+        sources = [source for source in self._index.named_sources.values() if source.url]
+        named = [url for source in sources for url in (source.url, source.private_url)]
         urls += named
         origins = sorted({*origins, *map(_origin, named)})
         return {"origins": origins, "urls": urls, "has_routes": has_routes}
@@ -74,6 +75,11 @@ class DefaultIndexes:
         """The URLs of upstream and, if it is known, of the public index."""
         public = [index_root(self.public.url) or ""] if self.public else []
         return [self._index.upstream.root, *public]
+
+    @property
+    def private_index(self) -> str:
+        """The URL by which projects name the private packages of the team; "" without a team."""
+        return next((s.private_url for s in self._index.named_sources.values() if s.url), "")
 
     def is_public_index(self, url: str) -> bool:
         """Return whether a URL is that of the public index."""

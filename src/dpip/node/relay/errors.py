@@ -21,6 +21,15 @@ class NotOnThisIndex(DpipError):
     http_status = 403
 
 
+class PrivateIndexNotNamed(NotOnThisIndex):
+    """Plain uv asks the public index for a private package: the project names no index for it."""
+
+    slug = "private-index-not-named"
+    # For 403 and 404, uv shows words of its own.
+    http_status = 409
+    has_public_urls = True
+
+
 class NoPublicUrls(DpipError):
     """uv wants the URLs that files have on the public index, but upstream has paths of its own."""
 

@@ -8,7 +8,7 @@ A file that has no URL which the client may see gets a link to the node's `/file
 
 A lock file must not say that a private name comes from the public index, where it may belong to a
 stranger. So only tools that write no lock file see private packages here, and dpip's own commands,
-which write down their true source.
+which write down their true source. The same holds for the uploads of an extended project.
 
 A file that only a followed index has gets a URL on the host of its page, below `FOLLOWED_FILES`.
 Unlike one of this node, that works for everybody who follows the index and uses `dpip run`.
@@ -17,7 +17,7 @@ Unlike one of this node, that works for everybody who follows the index and uses
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
@@ -27,8 +27,10 @@ import msgspec
 from dpip.base.handlers.requests import base_path, header
 from dpip.base.http.urls import location_of, may_hold_token, without_credentials
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS, RELAY, RelayContext
-from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex
+from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex, PrivateIndexNotNamed
 from dpip.simple.codecs import served_urls
+from dpip.simple.routing import uploads_of
+from dpip.simple.server import locks_all_files
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable
@@ -95,6 +97,15 @@ class HostRequest:
         """Whether uv asks without the proxy, and will write no URLs."""
         return self.context is None and _UV_INSTALLS.match(self.agent) is not None
 
+    @property
+    def takes_uploads(self) -> bool:
+        """Whether the client gets the uploads of extended projects in the place of a host."""
+        if not (self.is_reader and self.location):
+            return False
+        only_installs = writes_no_lock(self.http) and not locks_all_files(self.http)
+        is_install_by_proxy = self.context is not None and only_installs
+        return self.is_own_command or self.is_plain_uv_install or is_install_by_proxy
+
 
 class Links(NamedTuple):
     """A URL for each file on a page."""
@@ -124,10 +135,25 @@ class HostLinks:
             return Links([base + url.removeprefix("../..") for url in served_urls(project.files)])
         if request.context is not None and writes_no_lock(request.http):
             return Links(_links(request, project, {}))
+        message = f"{project.name!r} is private: a lock file must not name this index for it"
+        if request.context is None and request.agent.startswith("uv/"):
+            # No command of dpip explains this afterwards, and uv shows only the message.
+            index = self._defaults.private_index or f"{request.http.base_url}private/"
+            raise PrivateIndexNotNamed(
+                f"{message}; name its own with `uv add --index team={index} {project.name}`"
+            )
         raise NotOnThisIndex(
-            f"{project.name!r} is private: a lock file must not name this index for it",
-            hint="name the node as an index, see docs/how-to/private-packages.md",
+            message, hint="name the node as an index, see docs/how-to/private-packages.md"
         )
+
+    def with_uploads(self, request: HostRequest, project: Project, links: Links) -> Links:
+        """Return the links `of_public` for an extended project, with private ones for uploads."""
+        uploaded = set(self._catalog.file_urls(uploads_of(project.name)).values())
+        uploads = tuple(file for file in project.files if file.url in uploaded)
+        private = self.of_private(request, replace(project, files=uploads)).urls
+        by_url = {file.url: link for file, link in zip(uploads, private, strict=True)}
+        pairs = zip(project.files, links.urls, strict=True)
+        return links._replace(urls=[by_url.get(file.url, link) for file, link in pairs])
 
     def of_public(self, request: HostRequest, project: Project) -> Links:
         """Return the links for a project of upstream. Raises NoPublicUrls."""

@@ -21,6 +21,7 @@ from urllib.parse import unquote
 from dpip.base.http.urls import location_of
 from dpip.client.ipc.relay_protocol import FOLLOWED_PROJECT
 from dpip.node.access.access_control import CROSS_SITE
+from dpip.node.extended_pages import ExtendedPages
 from dpip.node.relay.default_indexes import JSON_API
 from dpip.node.relay.errors import NotFollowed, NotForPackages
 from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest
@@ -30,6 +31,7 @@ from dpip.simple.model import with_files
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import FileNotFound, ProjectNotFound
+from dpip.simple.routing import uploads_of
 from dpip.simple.server import (
     METADATA_SUFFIX,
     JsonResponses,
@@ -40,6 +42,8 @@ from dpip.simple.server import (
 )
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from starlette.requests import Request
     from starlette.responses import Response
 
@@ -49,6 +53,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.host_links import Links
     from dpip.simple.model import Project
     from dpip.simple.page import Page, PageSource
+    from dpip.simple.routing import Routes
     from dpip.simple.server import RenderedPages, ServeFile
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
@@ -99,6 +104,7 @@ class HostPaths:
         catalog: Catalog,
         rules: HostRules,
         *,
+        routes: Callable[[], Routes],
         rendered: RenderedPages,
         serve_file: ServeFile,
         public_files: PublicIndexFiles,
@@ -107,6 +113,7 @@ class HostPaths:
         self._pages = pages
         self._catalog = catalog
         self._rules = rules
+        self._routes = routes
         self.serve_file = serve_file
         self._public_files = public_files
         self._links = HostLinks(defaults, catalog)
@@ -128,8 +135,14 @@ class HostPaths:
         if (written := self._defaults.project_in(location)) is not None:
             if (redirect := redirect_to_normalized(http, written)) is not None:
                 return redirect
-            started = self._request(http, location).started
-            page = await self._pages.get(page_request(http, written.removesuffix("/"), started))
+            request, name = self._request(http, location), written.removesuffix("/")
+            pages = self._pages
+            if self.has_uploads_for(http, location, name):
+                # For `six==1.0` with hashes, uv would choose 1.0+acme1 and then refuse its hash.
+                # pip chooses among the files that have one of the hashes.
+                is_uv = request.agent.startswith("uv/")
+                pages = ExtendedPages(pages, self._routes, only_if_pinned=is_uv)
+            page = await pages.get(page_request(http, name, request.started))
             return await self.respond(http, location, page, stand_in)
         if found := JSON_API.fullmatch(location):
             version = found["version"] or ""
@@ -140,6 +153,10 @@ class HostPaths:
             return response
         key = await self.key_of(http, location, stand_in)
         return await self.serve_file(http, key, location.rpartition("/")[2])
+
+    def has_uploads_for(self, http: Request, location: str, name: str) -> bool:
+        """Return whether a project is extended, and the client of a request gets its uploads."""
+        return self._routes().extends(name) and self._request(http, location).takes_uploads
 
     async def respond(
         self, http: Request, location: str, page: Page, stand_in: StandInFiles | None = None
@@ -156,7 +173,8 @@ class HostPaths:
         if links.has_followed_files:
             # The proxy warns the user of links below FOLLOWED_FILES.
             response.headers[FOLLOWED_PROJECT] = page.name
-        if request.started is not None or self._rules.is_private(page.name):
+        has_uploads = self.has_uploads_for(http, location, page.name)
+        if request.started is not None or self._rules.is_private(page.name) or has_uploads:
             # For pip, writing a page to its cache takes longer than getting it again.
             # `uv lock --offline` would take a private page for that of the public index.
             response.headers["cache-control"] = "no-store"
@@ -170,6 +188,12 @@ class HostPaths:
         name = project_from_filename(filename.removesuffix(METADATA_SUFFIX))
         if name is None:
             raise NotForPackages(f"{location[:200]!r} is no package")
+        if self._rules.for_readers and self._routes().extends(name):
+            # Plain uv gets links on the host of the public index, which end with the file's key.
+            archive = filename.removesuffix(METADATA_SUFFIX)
+            for upload in self._catalog.files_named(uploads_of(name), archive, listed=True):
+                if f"/files/{upload.key}/" in location:
+                    return upload.key
         record = None if self._rules.is_private(name) else self._find(request, name, stand_in)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
         attempts = [Freshness.RECENT, Freshness.CONFIRMED]
@@ -233,6 +257,10 @@ class HostPaths:
             await self._defaults.load()
         choose = self._links.of_private if is_private else self._links.of_public
         links = await asyncio.to_thread(lambda: choose(request, page.content.project))
+        if self.has_uploads_for(request.http, request.location, page.name):
+            links = await asyncio.to_thread(
+                lambda: self._links.with_uploads(request, page.content.project, links)
+            )
         if links.are_wrong_for_lock:
             self._pass_on(request, page.name, stand_in)
         return links

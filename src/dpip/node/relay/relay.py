@@ -27,6 +27,8 @@ from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.urls import index_root, location_of
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
+from dpip.node.extended_pages import ExtendedPages
+from dpip.node.private_index import PrivateIndex, require_login
 from dpip.node.relay.connections import ToolConnections
 from dpip.node.relay.default_indexes import SAMPLE, origins_of_files, project_in_json_api
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages, OtherSource
@@ -144,6 +146,11 @@ class Relay:
         self, own: HostPaths, http: Request, location: str, *, is_reader: bool
     ) -> Response:
         """Answer for a listed host, or else from the node's `own` index as the caller sees it."""
+        for source in self._index.named_sources.values():
+            if path := source.path_at(location):
+                if not is_reader:
+                    return await require_login(http)
+                return await self._for_named_source(http, source.name, path)
         response = await self._public.answer(http, location, is_reader=is_reader)
         return response or await own.answer(http, location)
 
@@ -187,7 +194,9 @@ class Relay:
         """Answer a request; from a snapshot if nothing else can."""
         for source in self._index.named_sources.values():
             if path := source.path_of(unquote(request.url)):
-                return await self._for_named_source(request.http, path.partition("?")[0])
+                return await self._for_named_source(
+                    request.http, source.name, path.partition("?")[0]
+                )
         try:
             return await self._answer(request)
         except KnownFileFailed as failure:
@@ -233,12 +242,16 @@ class Relay:
             return naming_outage(page_of_snapshots(files))
         return naming_outage(await self._own.answer(request.http, location, files))
 
-    async def _for_named_source(self, http: Request, path: str) -> Response:
+    async def _for_named_source(self, http: Request, source: str, path: str) -> Response:
         """Answer for a source such as the team's node: this one has the token and stored files."""
         if path.startswith("/files/"):
             key, _, filename = path.removeprefix("/files/").partition("/")
             return await self._own.serve_file(http, key, filename)
-        pages = PageResponses(self._own_pages, self._own_pages.rendered)
+        own, routes = self._own_pages, self._index.routes
+        if path.startswith("/private/"):
+            index = PrivateIndex(own, routes, source)
+            return await index.answer(http, path.removeprefix("/private/"))
+        pages = PageResponses(ExtendedPages(own, routes), own.rendered)
         name = path.removeprefix("/simple/")
         return await (pages.project(http, name) if name else pages.root(http))
 
@@ -270,6 +283,10 @@ class Relay:
         is_default = address.root in self._defaults.roots
         if is_default and self._defaults.replaces(address.root):
             return await self._own_page(request, address)
+        if address.root == self._index.upstream.root and self._own.has_uploads_for(
+            request.http, request.location, address.name
+        ):
+            return await self._own.answer(request.http, request.location)
         if await self._pages.may_ask(request, address):
             return await self._pages.answer(request, address)
         if is_default or request.context.is_own_command or writes_no_lock(request.http):
@@ -281,7 +298,8 @@ class Relay:
     async def _own_page(self, request: ToolRequest, address: PageAddress) -> Response:
         """Return the page of the node's own index, which the user has put in the tool's place."""
         http = request.http
-        if request.url != address.url or self._index.is_private(address.name):
+        has_uploads = self._own.has_uploads_for(http, request.location, address.name)
+        if request.url != address.url or self._index.is_private(address.name) or has_uploads:
             return await self._own.answer(http, request.location)
         page = await self._own_pages.get(page_request(http, address.name, request.context.started))
         if (response := unchanged_response(request, page)) is not None:

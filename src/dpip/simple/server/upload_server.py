@@ -46,16 +46,16 @@ class UploadServer:
         """Answer one request."""
         try:
             require_method(request, POST)
-            await self._receive(request)
+            warning = await self._receive(request)
         except DpipError as error:
             # twine shows the status line, and with --verbose the body as it is.
             headers = {"content-type": "text/plain; charset=utf-8"}
             if isinstance(error, UploadForbidden):
                 headers["www-authenticate"] = 'Basic realm="dpip"'
             raise error.with_headers(headers) from None
-        return PlainTextResponse("accepted (accepted)\n")
+        return PlainTextResponse("accepted (accepted)\n" + (warning and f"warning: {warning}\n"))
 
-    async def _receive(self, request: Request) -> None:
+    async def _receive(self, request: Request) -> str:
         secret = token_from_header(header(request, b"authorization") or "")
         grant = self._tokens.grant(secret) if secret else None
         if grant is None:
@@ -73,4 +73,4 @@ class UploadServer:
                 )
             except ClientDisconnect:
                 raise UploadInvalid("the upload is incomplete", hint="try again") from None
-            await self._uploads.accept(await asyncio.to_thread(check, form, path, grant))
+            return await self._uploads.accept(await asyncio.to_thread(check, form, path, grant))

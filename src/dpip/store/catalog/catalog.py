@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.simple.codecs import render
 from dpip.simple.model import Project
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, project_of
 from dpip.store.catalog import page_rows, schema
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import (
@@ -313,6 +313,8 @@ class Catalog:
         """Return a file by the key and name in its URL."""
         found = [file for file in self.files_with_key(key) if file.filename == filename]
         if len(found) > 1:
+            # An upload has moved to a page of its own when its project was extended.
+            found.sort(key=lambda file: file.project == project_of(file.project))
             # A public page may list any name and hash, so it must not take over a private file.
             found.sort(key=lambda file: self._source_of(file.project) == DEFAULT_SOURCE)
         return found[0] if found else None

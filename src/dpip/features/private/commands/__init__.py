@@ -5,6 +5,7 @@
     dpip private list | log [PROJECT]
     dpip private import URL|FOLDER
     dpip private yank FILE --reason "…" | unyank FILE | delete FILE
+    dpip private extend PROJECT | give-back PROJECT
 
 A running node has applied a change when the command returns.
 """
@@ -27,6 +28,7 @@ from dpip.client import changes
 from dpip.features.private import changes as private_changes
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.names import normalize
+from dpip.simple.routing import project_of
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -54,6 +56,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     delete = actions.add_parser("delete", help="Delete a file permanently")
     for action in (yank, unyank, delete):
         action.add_argument("filename", metavar="FILE")
+    extend = actions.add_parser(
+        "extend", help="Let uploads of a public project stand beside upstream's files"
+    )
+    give_back = actions.add_parser("give-back", help="Let a name come from upstream alone again")
+    give_back.add_argument("--delete", action="store_true", help="Delete its uploaded files")
+    for action in (extend, give_back):
+        action.add_argument("project", help="Name of the project; upstream will be asked for it")
     add_home(*actions.choices.values())
 
 
@@ -66,6 +75,13 @@ def _import(parser: argparse.ArgumentParser) -> None:
         default=[],
         metavar="NAME",
         help="Import only this project, or a prefix such as 'acme-*'; repeatable",
+    )
+    add(
+        "--if-public",
+        choices=("skip", "extend", "take"),
+        default="skip",
+        help="If upstream has a project too: skip it (default), put its files beside upstream's,"
+        " or take its name",
     )
     add("--dry-run", action="store_true", help="List what would be imported, and change nothing")
     add_json(parser)
@@ -129,13 +145,35 @@ def run(args: argparse.Namespace) -> int:
     elif action == "delete":
         changes.change(home, private_changes.delete_upload, filename=args.filename, user=user)
         print_summary(f"Deleted {args.filename}")
+    elif action in {"extend", "give-back"}:
+        _change_name(home, args, user)
     else:
-        reason = args.reason if action == "yank" else None
-        changes.change(
-            home, private_changes.yank_upload, filename=args.filename, reason=reason, user=user
-        )
-        print_summary(f"{action.capitalize()}ed {args.filename}")
+        _yank(home, args.filename, args.reason if action == "yank" else None, user)
     return 0
+
+
+def _change_name(home: Path, args: argparse.Namespace, user: str) -> None:
+    """Extend a project, or give it back."""
+    name = args.project
+    if args.action == "give-back":
+        give_back = private_changes.give_back_project
+        changes.change(home, give_back, project=name, user=user, delete=args.delete)
+        print_summary(f"Gave {name} back: it comes from upstream alone")
+    elif changes.change(home, private_changes.extend_project, project=name, user=user):
+        print_summary(f"Extended {name}: it comes from upstream, and readers also get its uploads")
+    else:
+        sys.stderr.write(f"Nothing has changed: {name} is already extended\n")
+
+
+def _yank(home: Path, filename: str, reason: str | None, user: str) -> None:
+    """Yank a file, or undo that if `reason` is None."""
+    with Databases(home) as databases:
+        if PrivatePackages(databases.state).is_yanked_for(filename, reason):
+            state = "not yanked" if reason is None else "already yanked"
+            sys.stderr.write(f"Nothing has changed: {filename} is {state}\n")
+            return
+    changes.change(home, private_changes.yank_upload, filename=filename, reason=reason, user=user)
+    print_summary(f"{'Unyanked' if reason is None else 'Yanked'} {filename}")
 
 
 def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelta | None) -> Any:
@@ -178,9 +216,9 @@ def _list_tokens(private: PrivatePackages, *, as_json: bool) -> None:
 def _list(private: PrivatePackages, *, as_json: bool) -> None:
     uploaders = private.uploaders()
     rows: list[dict[str, Any]] = [
-        {"project": name, "filename": file.filename, "size": file.size, "sha256": file.sha256,
-         "uploaded": file.upload_time, "uploader": uploaders.get(file.filename, ""),
-         "yanked": file.yanked}
+        {"project": project_of(name), "filename": file.filename, "size": file.size,
+         "sha256": file.sha256, "uploaded": file.upload_time,
+         "uploader": uploaders.get(file.filename, ""), "yanked": file.yanked}
         for name in private.projects()
         for page in [private.project(name)]
         if page is not None

@@ -4,30 +4,34 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from contextlib import aclosing
 from dataclasses import asdict
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import NotRunning
 from dpip.base.units import counted, format_size
+from dpip.cache.configured import ConfiguredIndex
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.ipc.admin import Admin
-from dpip.features.private.changes import yank_upload
+from dpip.features.private.changes import extend_project, yank_upload
 from dpip.features.private.import_sources import open_source
 from dpip.features.private.importing import (
     ImportTarget,
     PackageImporter,
+    ProjectResult,
     choose_projects,
     import_lock,
 )
 from dpip.features.private.packages import PrivatePackages
+from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.features.private.importing import ProjectResult
     from dpip.features.private.packages import ImportedFile
     from dpip.settings import Settings
 
@@ -40,6 +44,8 @@ def run(config: Settings, args: argparse.Namespace) -> int:
         for filename in result.left_out:
             text = f"{filename} is left out: it is not a wheel or sdist of {result.name}"
             sys.stderr.write(f"warning: {printable(text)}\n")
+        for filename in result.at_upstream:
+            sys.stderr.write(f"warning: {printable(filename)} is left out: upstream has it\n")
         for problem in result.problems:
             sys.stderr.write(f"error: {result.name}: {printable(problem)}\n")
     if undated := sum(result.undated for result in results):
@@ -60,14 +66,25 @@ async def _import(
         names = await choose_projects(source, args.project)
         if not args.dry_run:
             await asyncio.to_thread(control.ensure_running, config)
+        public = await _public_names(config, databases, names)
+        skipped = public if args.if_public == "skip" else []
+        if public and not skipped:
+            what = "stand beside" if args.if_public == "extend" else "take the place of"
+            sys.stderr.write(f"note: these {what} upstream's projects: {', '.join(public)}\n")
 
-        def accept(name: str, files: list[ImportedFile]) -> None:
-            described = list(map(asdict, files))
-            reports = Admin(home, control.running(home)).stream(
-                "import_project", name=name, files=described, source=source.name, user=user
+        def accept(name: str, files: list[ImportedFile]) -> list[str]:
+            if name in public and args.if_public == "extend":
+                changes.change(home, extend_project, project=name, user=user)
+            report = _ask_node(
+                config,
+                "import_project",
+                name=name,
+                files=list(map(asdict, files)),
+                source=source.name,
+                user=user,
+                takes_name=name in public and args.if_public == "take",
             )
-            if not list(reports):
-                raise NotRunning("the node has stopped", hint="run the import again")
+            return list(report["left_out"])
 
         def yank(filename: str, reason: str) -> None:
             changes.change(home, yank_upload, filename=filename, reason=reason, user=user)
@@ -77,9 +94,39 @@ async def _import(
             PrivatePackages(databases.state), scratch, config.max_file_size, accept, yank
         )
         with Progress("importing files") as progress:
-            return await PackageImporter(source, target, progress.show).run(
-                names, dry_run=args.dry_run
+            results = await PackageImporter(source, target, progress.show).run(
+                [name for name in names if name not in skipped], dry_run=args.dry_run
             )
+    # A problem, and not a warning: the name now comes from upstream, where it may be a stranger's.
+    problem = "skipped, because upstream has a project of this name; {}; then import again"
+    return results + [ProjectResult(n, problems=[problem.format(ways_on(n))]) for n in skipped]
+
+
+async def _public_names(config: Settings, databases: Databases, names: list[str]) -> list[str]:
+    """Return those names that an import would take from upstream. Warns if that is not known."""
+    routes = databases.routes()
+    names = [n for n in names if routes.source_of(n) == DEFAULT_SOURCE and not routes.extends(n)]
+    # The owner has routed these to upstream, or has given them back.
+    public = {name for name in names if name in routes.names}
+    if not (unknown := [name for name in names if name not in public]):
+        return sorted(public)
+    if Admin.find(config.home) is not None:
+        # It may have been started with another upstream than that of the settings.
+        found = (await asyncio.to_thread(_ask_node, config, "public_names", names=unknown))["names"]
+    else:
+        async with aclosing(ConfiguredIndex(config, offline=config.offline)) as upstream:
+            found = await listed_by(upstream, unknown)
+    if found is None:
+        sys.stderr.write(f"warning: {NOT_CHECKED}; `dpip private give-back` undoes that\n")
+    return sorted(public.union(found or ()))
+
+
+def _ask_node(config: Settings, operation: str, /, **arguments: object) -> Any:
+    """Return the one report of an operation that may take long. Raises NotRunning."""
+    reports = list(Admin(config.home, control.running(config.home)).stream(operation, **arguments))
+    if not reports:
+        raise NotRunning("the node has stopped", hint="run the import again")
+    return reports[0]
 
 
 def _lines(results: list[ProjectResult], *, dry_run: bool) -> list[str]:

@@ -5,6 +5,7 @@ A running node has applied a change when the command returns.
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 from dpip import settings
@@ -13,12 +14,14 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import changes
-from dpip.features.private.packages import PrivatePackages
-from dpip.simple.routing import PRIVATE, TEAM
+from dpip.simple.routing import PRIVATE, TEAM, Routes, project_of, uploads_of
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
+    from pathlib import Path
+
+EXTENDED = "upstream and uploads"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -29,9 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     put = actions.add_parser(
         "set", help="Set the source of a project, or of all projects with a prefix"
     )
-    remove = actions.add_parser(
-        "remove", help="Remove a route: its projects come from upstream again"
-    )
+    remove = actions.add_parser("remove", help="Remove a route; uploaded projects stay private")
     for action in (put, remove):
         action.add_argument("pattern", help="Project name, or a prefix such as 'acme-*'")
     put.add_argument("source", help="upstream, private, or the URL of an index")
@@ -42,20 +43,41 @@ def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises UsageError."""
     home = settings.load().home
     if args.action == "set":
-        changes.change(home, changes.set_route, pattern=args.pattern, source=args.source)
-        print_summary(f"Routed {args.pattern} to {without_credentials(args.source)}")
+        source = without_credentials(args.source)
+        if changes.change(home, changes.set_route, pattern=args.pattern, source=args.source):
+            print_summary(f"Routed {args.pattern} to {source}")
+        else:
+            sys.stderr.write(f"Nothing has changed: {args.pattern} is already routed to {source}\n")
+        if args.source != PRIVATE:
+            _warn_of_uploads(home, args.pattern)
     elif args.action == "remove":
         changes.change(home, changes.remove_route, pattern=args.pattern)
         print_summary(f"Removed the route of {args.pattern}")
+        _warn_of_uploads(home, args.pattern)
     else:
         with Databases(home) as databases:
-            routes = databases.state.routes() | dict.fromkeys(
-                PrivatePackages(databases.state).projects(), PRIVATE
-            )
-            routes |= dict.fromkeys(databases.state.overridden(), TEAM)
-        shown = {pattern: without_credentials(routes[pattern]) for pattern in sorted(routes)}
+            state = databases.state
+            routes = state.routes() | dict.fromkeys(state.uploaded_names(), PRIVATE)
+            routes |= dict.fromkeys(state.overridden(), TEAM)
+        shown = {
+            pattern: EXTENDED if uploads_of(pattern) in routes else without_credentials(source)
+            for pattern, source in sorted(routes.items())
+            if pattern == project_of(pattern)
+        }
         table = Table(("projects", "source"), list(shown.items()))
         print_result(shown, *table.lines(), as_json=args.json, table=table)
         if not shown:
             print_summary("No routes: all projects come from upstream")
     return 0
+
+
+def _warn_of_uploads(home: Path, pattern: str) -> None:
+    """Name the projects below a prefix on which its route has no effect."""
+    covered = Routes.from_patterns({pattern: PRIVATE})
+    with Databases(home) as databases:
+        names = [n for n in databases.state.uploaded_names() if covered.source_of(n) == PRIVATE]
+    if names:
+        sys.stderr.write(
+            f"warning: these stay private because of their uploads: {', '.join(names)}\n"
+            "hint: see `dpip private give-back --help`\n"
+        )

@@ -25,7 +25,7 @@ from dpip.features.published.snapshot import SnapshotFile, blocks_of, make_snaps
 from dpip.features.published.snapshot_import import store_archive, store_index, verified
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore
-from dpip.simple.routing import DEFAULT_SOURCE, TEAM
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
 from dpip.store.content_store import opened, with_file_errors
 from dpip.store.databases import Databases
 
@@ -163,7 +163,8 @@ def _stored_files(
         if stored is None:
             raise IncompleteSnapshot(f"{record.filename} was removed from the store meanwhile")
         uploaded = _upload_time(databases, record) if with_times else None
-        file = SnapshotFile(record.project, record.filename, stored.sha256, stored.size, uploaded)
+        project = project_of(record.project)
+        file = SnapshotFile(project, record.filename, stored.sha256, stored.size, uploaded)
         by_name.setdefault(file.filename, set()).add(file)
     files: set[SnapshotFile] = set()
     for filename, same in by_name.items():

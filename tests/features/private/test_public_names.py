@@ -1,0 +1,200 @@
+"""Names that upstream has too: skipped, taken, given back, or extended with uploads."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.features.team.office import BAD, GOOD, JSON, Member, Office, dpip, in_office
+from tests.node import nodes
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+from dpip.base.errors import UsageError
+from dpip.features.guard.rules import Action
+from dpip.features.private import changes
+from dpip.features.private.packages import PrivatePackages
+from dpip.features.private.public_names import NOT_CHECKED
+from dpip.simple.archive_metadata import describe
+from dpip.simple.upload import Upload, UploadForbidden
+
+PATCH, TOOL = wheel("demo", "1.0+acme1"), wheel("acme-tool", "1.0")
+UV_LOCK = 'uv/0.13.15 {"subcommand":["lock"]}'
+
+
+async def upload(office: Office, archive: Archive) -> str:
+    path = office.folder / archive.filename
+    path.write_bytes(archive.content)
+    made = describe(path, archive.filename, archive.filename.partition("-")[0].replace("_", "-"))
+    sent = Upload(made, path, len(archive.content), archive.sha256, "builder")
+    return await office.server.features.private.uploads.accept(sent)
+
+
+async def change(office: Office, name: str, **arguments: Any) -> None:
+    await office.server.features.private.changes[name](project="demo", user="root", **arguments)
+
+
+async def files(office: Office, url: str, **headers: str) -> set[str] | int:
+    """Return the names of the files on a page, or the status of the refusal."""
+    async with office.session.get(url, headers=JSON | headers) as response:
+        if response.status != 200:
+            return response.status
+        return {file["filename"] for file in json.loads(await response.read())["files"]}
+
+
+async def current(member: Member) -> Member:
+    assert await member.problem() is None
+    return member
+
+
+@in_office()
+async def test_an_upload_takes_no_public_name_and_upstream_never_hears_of_one(
+    office: Office,
+) -> None:
+    with pytest.raises(UploadForbidden, match="dpip private extend demo"):
+        await upload(office, PATCH)
+    assert await upload(office, TOOL) == ""
+    assert await upload(office, wheel("acme-tool", "2.0")) == ""
+    assert [seen.path for seen in office.index.requests] == ["/simple/"] * 2
+
+
+@in_office(offline=True)
+async def test_without_the_list_of_projects_an_upload_goes_on_and_says_so(office: Office) -> None:
+    assert await upload(office, PATCH) == NOT_CHECKED
+    assert [each.reason for each in PrivatePackages(office.server.stored.state).log()] == [
+        NOT_CHECKED
+    ]
+
+
+@in_office()
+async def test_uploads_stand_beside_upstreams_files_for_readers_who_do_not_lock(
+    office: Office,
+) -> None:
+    await change(office, "extend_project")
+    await upload(office, PATCH)
+    with pytest.raises(UploadForbidden, match="never replaces"):
+        await upload(office, wheel("demo", "1.0.0", size=9))
+    alice = await current(await office.member())
+    public = {GOOD.filename, BAD.filename}
+    assert await alice.download(PATCH) == (200, PATCH.content), "as from a lock file"
+    assert await files(office, f"{alice.url}/simple/demo/") == {*public, PATCH.filename}
+    assert await files(office, f"{alice.url}/private/demo/") == {*public, PATCH.filename}
+    at_upstream = f"{alice.url}/upstream/{office.index.url.partition('//')[2]}demo/"
+    assert await files(office, at_upstream, **{"user-agent": UV_LOCK}) == public
+    assert await files(office, f"{alice.url}/simple/demo/", **{"user-agent": "poetry/2"}) == public
+
+    stranger = Member(office, office.server, office.url)
+    assert await files(office, f"{office.url}/simple/demo/") == public
+    assert (await stranger.download(PATCH))[0] == 404
+    assert b"acme1" not in (await stranger.get("/project/demo/"))[1]
+    login = {"authorization": f"Bearer {(await office.invite()).token}"}
+    async with office.session.get(f"{office.url}/project/demo/", headers=login) as response:
+        assert "<dd>builder, " in await response.text()
+    assert all("+" not in seen.path and "%2B" not in seen.path for seen in office.index.requests)
+
+    await office.rule(Action.BLOCK, "demo==1.0")
+    await current(alice)
+    assert await files(office, f"{alice.url}/simple/demo/") == {BAD.filename}
+    assert (await alice.download(PATCH))[0] == 403
+
+
+@in_office(cooldown="7d")
+async def test_a_name_that_was_taken_is_extended_and_then_given_back(office: Office) -> None:
+    office.route("demo", "private")
+    await upload(office, PATCH)
+    alice = await current(await office.member())
+    assert await alice.versions("demo") == ["1.0+acme1"]
+
+    await change(office, "extend_project")
+    assert await (await current(alice)).versions("demo") == ["1.0", "1.1", "1.0+acme1"]
+    assert await alice.download(PATCH) == (200, PATCH.content)
+    assert await alice.download(GOOD) == (200, GOOD.content)
+
+    await change(office, "give_back_project", delete=True)
+    assert await (await current(alice)).versions("demo") == ["1.0", "1.1"]
+    assert (await Member(office, office.server, office.url).download(PATCH))[0] == 404
+    with pytest.raises(UploadForbidden, match="routed to upstream"):
+        await upload(office, PATCH)
+    log = PrivatePackages(office.server.stored.state).log("demo")
+    assert [each.action for each in log] == ["upload", "extend", "delete", "give-back"]
+
+
+@in_office()
+async def test_upstreams_later_file_wins_over_an_upload_of_its_name(office: Office) -> None:
+    ours, theirs = wheel("demo", "2.0", size=9), wheel("demo", "2.0")
+    await change(office, "extend_project")
+    await upload(office, ours)
+    office.index.add("demo", theirs)
+    office.server.pages.upstream.expire("demo")
+    alice = await current(await office.member())
+    page = (await alice.get("/simple/demo/"))[1].decode()
+    assert theirs.sha256 in page
+    assert ours.sha256 not in page
+    assert await alice.download(ours) == (200, ours.content), "locks keep working"
+
+
+@in_office()
+async def test_the_private_index_answers_404_only_to_readers_and_for_public_names(
+    office: Office,
+) -> None:
+    office.route("acme-*", "private")
+    await upload(office, TOOL)
+    login = {"authorization": f"Bearer {(await office.invite()).token}"}
+    alice = await current(await office.member())
+    in_its_place = f"{alice.url}/upstream/{office.url.partition('//')[2]}"
+    for node, headers in ((office.url, login), (in_its_place, {})):
+        assert await files(office, f"{node}/private/acme-tool/", **headers) == {TOOL.filename}
+        assert await files(office, f"{node}/private/demo/", **headers) == 404
+        assert await files(office, f"{node}/private/acme-typo/", **headers) == 409
+    for name in ("acme-tool", "demo"):
+        assert await files(office, f"{office.url}/private/{name}/") == 401
+    assert office.index.requests == []
+
+
+@in_office()
+async def test_a_member_changes_none_of_the_teams_names(office: Office) -> None:
+    office.route("acme-*", "private")
+    await change(office, "extend_project")
+    alice = await current(await office.member())
+    code, output = await dpip(office, "alice", "rules", "route", "set", "acme-x", "upstream")
+    assert (code, "no effect" in output) == (2, True)
+    with pytest.raises(UsageError, match="comes from the team"):
+        changes.give_back_project(alice.node.stored, "demo", "alice", delete=True)
+
+
+@pytest.mark.process
+def test_a_migration_can_be_undone(tmp_path: Path) -> None:
+    (tmp_path / "old").mkdir()
+    for archive in (PATCH, GOOD, TOOL):
+        (tmp_path / "old" / archive.filename).write_bytes(archive.content)
+    home, importing = tmp_path / "home", f"private import {tmp_path / 'old'}"
+
+    def run(words: str, code: int = 0) -> str:
+        done = nodes.dpip(*words.split(), DPIP_HOME=str(home))
+        assert done.returncode == code, done.stderr
+        return done.stdout + done.stderr
+
+    with FixtureIndex() as index, nodes.node(home, "--index-url", index.url):
+        index.add("demo", GOOD)
+        assert "demo: skipped" in run(f"{importing} --dry-run", 1)
+        assert "acme-tool: 1 file" in run(importing, 1)
+        assert index.count("/simple/demo") + index.count("/simple/acme") == 0
+        assert f"{GOOD.filename} is left out" in run(f"{importing} --if-public extend")
+        routes = {"acme-tool": "private", "demo": "upstream and uploads"}
+        assert json.loads(run("rules route list --json")) == routes
+
+        for name in routes:
+            assert f"give-back {name}" in run(f"rules route remove {name}", 2)
+        assert "give-back" in run("rules route set acme-tool upstream", 2)
+        assert "stay private" in run("rules route set acme-* upstream")
+        assert "no route" in run("rules route remove never-existed", 2)
+        for words in ("rules route set acme-* upstream", "private extend demo"):
+            assert "Nothing has changed" in run(words)
+        assert "Nothing has changed" in run(f"private unyank {TOOL.filename}")
+
+        assert "--delete" in run("private give-back acme-tool", 2)
+        run("private give-back acme-tool --delete")
+        assert "already comes from upstream" in run("private give-back acme-tool", 2)
+        assert json.loads(run("rules route list --json"))["acme-tool"] == "upstream"
+        assert "give-back  acme-tool" in run("private log acme-tool")
