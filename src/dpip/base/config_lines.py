@@ -63,6 +63,12 @@ def add_line(text: str, line: str) -> str:
     return _marked([line]) + restore(text)
 
 
+def append(text: str, lines: list[str]) -> str:
+    """Return the text with lines added at its end. What was added before is kept."""
+    added = _marked(lines)
+    return text + ("\n" + added.removesuffix("\n") if text and text[-1] != "\n" else added)
+
+
 def restore(text: str) -> str:
     """Return the text as it was before `add`, with all other changes since."""
     lines, kept = _LINE.findall(text), list[str]()

@@ -39,7 +39,7 @@ from dpip.base.http.pip_config import (
     pip_of,
     public_index,
 )
-from dpip.base.http.urls import index_root, location_of
+from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.system.places import PIP_FILE, environment_program
 from dpip.base.system.programs import find_program
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
@@ -253,7 +253,7 @@ def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str
         known.append({"name": name, "url": root, "explicit": True, "artifact-base-url": files})
         proxies.append({
             "name": f"dpip-{scope}-{word}",
-            "url": f"{url}/upstream/{location_of(root)}",
+            "url": f"{url}/upstream/{location_of(without_credentials(root))}",
             # By its URL, uv would take a project's own entry, and miss the `artifact-base-url`.
             "proxy-for": name,
             "artifact-base-url": f"{url}/upstream/{location_of(files)}",

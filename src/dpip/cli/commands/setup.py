@@ -25,10 +25,11 @@ from dpip.base.http.credentials import Credentials
 from dpip.base.http.pip_config import pip_index, public_index
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
+from dpip.base.invitation import Invitation
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
-from dpip.client import control, service, setup
+from dpip.client import control, service, setup, team_login
 from dpip.client.control import SETUP_HINT
 from dpip.client.ipc.owner import Owner, readable_url, with_token
 from dpip.client.ipc.process import read_record
@@ -101,9 +102,15 @@ def set_up(
     require_port(config)
     node = _url(config, scope)
     indexes = _public_hosts(config).indexes
+    # The token is this user's secret, so it is written for no other scope.
+    team = Invitation.parse(config.team) if config.team and scope == "user" else None
+    if team is not None:
+        indexes = {**indexes, **team_login.proxied_index(team)}
     planned = list(
         setup.changes(scope, Path.cwd(), os.environ, node, own["index_url"], indexes=indexes)
     )
+    if team is not None:
+        planned = team_login.with_logins(planned, team, os.environ)
     files = {each.path: each for each in planned if each.path}
     answer: dict[str, Any] = {
         "node": without_credentials(node),
@@ -123,7 +130,8 @@ def set_up(
             if not path.exists():
                 record.created.append(str(path))
             record.files[str(path)] = scope
-            setup.write(path, each.text, private="@" in node)
+            has_token = team is not None and team.token in each.text
+            setup.write(path, each.text, private="@" in node or has_token)
     # Another file or a variable may have priority.
     tools = setup.plain_tools(Path.cwd(), os.environ, record.node)
     changed = {each.tool for each in files.values()}

@@ -12,10 +12,12 @@ import socket
 import sys
 from contextlib import aclosing, suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
+from dpip.base.config_lines import restore
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.addresses import parse_address
 from dpip.base.http.urls import index_root
@@ -26,6 +28,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import control
+from dpip.client.setup import read, write
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.private.commands import add_token, period
 from dpip.features.team.client import TeamClient, TeamError
@@ -142,6 +145,12 @@ def _join(args: argparse.Namespace) -> Result:
         record.is_for_team = True
         done = setup.set_up(settings.load(), record, as_service=not args.no_service)
         lines += setup.describe(done, dry_run=False)
+    elif not args.no_setup:
+        # The tools were set up before. They still need the login, or that of a new invitation.
+        setup.set_up(settings.load(), record, as_service=False)
+    if not args.no_setup:
+        lines.append("uv's settings now have the token of the invitation: do not share that file.")
+    lines.append(f"For private packages in a project, name this index: {invitation.private_url}")
     if not has_same_index:
         lines.append("The team's node uses another index, so public pages come from your own.")
     lines.append(
@@ -186,6 +195,15 @@ def _summary(rules: TeamRules) -> str:
     return ", ".join(parts) or "none yet"
 
 
+def _remove_logins(record: setup.SetupRecord) -> None:
+    """Set up the user's tools anew, without the team."""
+    # A file that has nothing but the login would not be written again.
+    for name, scope in record.files.items():
+        if scope == "user" and Path(name).is_file():
+            write(Path(name), restore(read(Path(name))))
+    setup.set_up(settings.load(), record, as_service=False)
+
+
 def _leave(_: argparse.Namespace) -> Result:
     home = settings.find_home()
     if os.environ.get(VARIABLE):
@@ -198,11 +216,14 @@ def _leave(_: argparse.Namespace) -> Result:
         url = Invitation.parse(str(text)).url
     record = setup.SetupRecord.of(home)
     restored = [name for name, scope in record.files.items() if scope == "user"]
+    has_own_setup = bool(restored) and not record.is_for_team
     restored = restored if record.is_for_team else []
     if record.is_for_team:
         record.is_for_team = False
         setup.undo(home, record, restored)
     config.apply(home, "team", config.change(home, "team", None))
+    if has_own_setup:
+        _remove_logins(record)
     with Databases(home) as databases:
         Teams(databases.state).forget()
         forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()

@@ -1,0 +1,86 @@
+"""The login with which plain uv and poetry read the private packages of a member's team.
+
+A project names the team's node by its URL, so that its lock file works for everybody. A uv that
+uses the member's node never goes there (`proxied_index`). But poetry does, and so does any uv that
+cannot use a proxy index. They get the token of the invitation, which can only read.
+
+All versions of uv send the login in the URL of any configured index to that host and port, and use
+an explicit index for nothing else. Other places do not serve: uv's store of credentials takes only
+HTTPS; `.netrc` is by host alone, so git and pip would send the token to other servers there; and
+`UV_INDEX_TEAM_PASSWORD` goes to whatever a cloned project calls "team".
+"""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.config_lines import add_more, append, restore
+from dpip.client.ipc.owner import with_token
+from dpip.client.project_indexes import PROXIED_INDEX, uv_file
+from dpip.client.setup import ConfigChange, read
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from dpip.base.invitation import Invitation
+
+UV_LOGIN = "uv's login"
+
+
+def login_url(team: Invitation) -> str:
+    """Return the URL of the team's private index, with the token."""
+    return with_token(team.private_url, team.token)
+
+
+def proxied_index(team: Invitation) -> dict[str, str]:
+    """Return the team's index as one of the `indexes` of `setup.changes`."""
+    return {login_url(team): f"{team.url}/files/"}
+
+
+def with_logins(
+    planned: Iterable[ConfigChange], team: Invitation, environ: Mapping[str, str]
+) -> list[ConfigChange]:
+    """Return the changes for a user's account, with the logins for its team."""
+    changes = [_for_poetry(each, team) if each.tool == "poetry" else each for each in planned]
+    path = uv_file("user", Path(), environ)
+    for_uv = next((each for each in changes if each.path == path), None)
+    if for_uv is None:
+        if path.exists() and not path.is_file():
+            return changes
+        return [*changes, _for_uv(ConfigChange(UV_LOGIN, path, restore(read(path))), team)]
+    return [_for_uv(each, team) if each is for_uv else each for each in changes]
+
+
+def _for_uv(change: ConfigChange, team: Invitation) -> ConfigChange:
+    if login_url(team) in change.text:
+        return change
+    row = {"name": f"{PROXIED_INDEX}-team", "url": login_url(team), "explicit": True}
+    lines = ["[[index]]", *(f"{key} = {json.dumps(value)}" for key, value in row.items())]
+    return _if_valid(change, append(change.text, lines))
+
+
+def _for_poetry(change: ConfigChange, team: Invitation) -> ConfigChange:
+    if change.path is None:
+        return change
+    # poetry takes the login of the first repository that has the same URL as a source.
+    values = {
+        "repositories.dpip-team.url": team.private_url,
+        "http-basic.dpip-team.username": "__token__",
+        "http-basic.dpip-team.password": team.token,
+    }
+    quoted = {key: json.dumps(value) for key, value in values.items()}
+    return _if_valid(change, add_more(change.text, "", quoted))
+
+
+def _if_valid(change: ConfigChange, text: str) -> ConfigChange:
+    try:
+        tomllib.loads(text)
+    except ValueError:
+        # TOML allows a key only once, and the user has written one of ours in another form.
+        reason = f"the team's login does not fit into {change.path}; use `dpip run`"
+        return ConfigChange(change.tool, reason=reason)
+    return replace(change, text=text)

@@ -1,0 +1,65 @@
+"""The team's packages in a member's projects: the login of plain tools, and `dpip doctor`."""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from dpip.base.config_lines import add, restore
+from dpip.base.invitation import Invitation
+from dpip.client.setup import ConfigChange
+from dpip.client.team_login import login_url, with_logins
+from dpip.features.team.projects import TeamProject
+from dpip.simple.routing import TEAM, Routes
+
+INVITATION = Invitation("http://team.example", "0" * 64, "dpip-" + "x" * 43)
+NEEDS = '[project]\nname = "shop"\ndependencies = ["Acme_Tool>1", "flask"]\n'
+INDEX = f'[[tool.uv.index]]\nname = "team"\nurl = "{INVITATION.private_url}"\n'
+LOCK = '[[package]]\nname = "acme-tool"\nsource = {registry = "https://public.example/simple"}'
+
+
+def settings_of_uv(home: Path, text: str) -> dict[str, str]:
+    (home / "uv").mkdir()
+    (home / "uv" / "uv.toml").write_text(text)
+    return {"XDG_CONFIG_HOME": str(home), "APPDATA": str(home)}
+
+
+@pytest.mark.parametrize("own", ["", "offline = true", '[[index]]\nurl = "https://old.example"\n'])
+def test_uv_gets_the_login_even_if_it_cannot_use_the_node(tmp_path: Path, own: str) -> None:
+    [change] = with_logins([], INVITATION, settings_of_uv(tmp_path, own))
+    row = tomllib.loads(change.text)["index"][-1]
+    assert (row["url"], row["explicit"]) == (login_url(INVITATION), True)
+    assert restore(change.text) == own
+
+
+def test_poetry_gets_the_login_and_a_file_that_cannot_take_it_is_left(tmp_path: Path) -> None:
+    poetry = ConfigChange("poetry", tmp_path / "config.toml", add("", "", {"plugins.x": "1"}))
+    poetry, uv = with_logins([poetry], INVITATION, settings_of_uv(tmp_path, "index = []"))
+    assert tomllib.loads(poetry.text)["http-basic"]["dpip-team"]["password"] == INVITATION.token
+    assert restore(poetry.text) == ""
+    assert uv.path is None
+    assert "dpip run" in uv.reason
+
+
+@pytest.mark.parametrize(
+    ("pyproject", "lock", "has_login", "problem"),
+    [
+        (NEEDS + INDEX, "", True, ""),
+        (NEEDS + '[tool.uv.sources]\nacme-tool = {path = "tool"}', "", True, ""),
+        (NEEDS, "", True, "no index is named for the team's acme-tool"),
+        (NEEDS + INDEX, LOCK, True, "from another index"),
+        (NEEDS + INDEX, "", False, "no login"),
+        (f'{NEEDS}[tool.uv]\nindex-strategy = "unsafe-best-match"\n{INDEX}', "", True, "strategy"),
+    ],
+)
+def test_doctor_finds_why_a_project_lacks_the_teams_packages(
+    tmp_path: Path, pyproject: str, lock: str, has_login: bool, problem: str
+) -> None:
+    (tmp_path / "pyproject.toml").write_text(pyproject)
+    (tmp_path / "uv.lock").write_text(lock)
+    login = f'index = [{{url = "{login_url(INVITATION)}", explicit = true}}]' if has_login else ""
+    routes = Routes.from_patterns({"acme-*": TEAM})
+    found = TeamProject(tmp_path, settings_of_uv(tmp_path, login), INVITATION, routes).problems()
+    assert [problem in each for each in found] == ([True] if problem else [])
