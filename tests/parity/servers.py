@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests import programs
-from tests.parity.indexes import COMPANY_WHEELS
+from tests.parity.indexes import COMPANY_WHEELS, Wheel
 from tests.parity.network import COMPANY, LOOPBACK, Request, Response
 from tests.ports import free_port
 from tests.waiting import until
@@ -161,11 +161,18 @@ def _fill_devpi(server: Server) -> None:
     ):
         body = json.dumps(fields).encode()
         _write(server, f"PUT {target}", "root:upload", "application/json", body)
-    _upload(server, "/company/stable/", "company:upload")
+    upload_to_devpi(server, *COMPANY_WHEELS)
 
 
-def _upload(server: Server, target: str, login: str) -> None:
-    for wheel in COMPANY_WHEELS:
+def upload_to_devpi(server: Server, *wheels: Wheel) -> None:
+    """Add wheels to the company's index."""
+    _upload(server, "/company/stable/", "company:upload", wheels)
+
+
+def _upload(
+    server: Server, target: str, login: str, wheels: tuple[Wheel, ...] = COMPANY_WHEELS
+) -> None:
+    for wheel in wheels:
         parts = {
             '":action"': b"file_upload",
             '"name"': wheel.name.encode(),

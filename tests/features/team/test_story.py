@@ -1,7 +1,8 @@
 """A team's story, on machines of their own, with real nginx, devpi, pip, uv and poetry.
 
 Alice uses plain pip and uv. Bob works at home, behind NAT, and later on a train. Carol's laptop is
-asleep when a release is blocked. The server and the image build are set up as the guides say.
+asleep when a release is blocked. Dave has an older uv. The server
+and the image build are set up as the guides say.
 """
 
 from __future__ import annotations
@@ -10,13 +11,14 @@ import contextlib
 import json
 import re
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
 from tests.features.peers.transfer.lab import inside, is_supported
 from tests.machines import TEAM_HOST, Machine, Network
-from tests.parity.indexes import COMPANY_WHEELS
-from tests.parity.servers import INDEX_PATHS, Servers
+from tests.parity.indexes import COMPANY_WHEELS, Wheel
+from tests.parity.servers import INDEX_PATHS, Servers, upload_to_devpi
 from tests.programs import ROOT, absent, require
 from tests.simple.fixture_index import wheel
 from tests.waiting import until
@@ -24,6 +26,7 @@ from tests.waiting import until
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 TEAM = f"https://{TEAM_HOST}/python"
 REASON = "demo==1.1 is blocked by the team's node: steals tokens"
+CHAIR, PATCHED_CHAIR = wheel("chair", "1.0"), Wheel("chair", "1.0+acme1", "company")
 LOCKS = ("uv.lock", "poetry.lock", "pylock.toml")
 PROJECT = f"""
 [project]
@@ -71,12 +74,19 @@ class Story:
         self.network, self.index = network, network.index
         self.index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1"))
         self.index.add("desk", wheel("desk", "1.0"))
+        self.index.add("chair", CHAIR)
         for private in COMPANY_WHEELS:
             self.index.add(private.name, wheel(private.name, "99.0"))
         self.server = network.machine(TEAM_HOST.removesuffix(".example"))
         self.alice, self.carol = network.machine("alice"), network.machine("carol")
         self.bob = network.machine("bob", behind_nat=True)
         self.builder = network.machine("builder", has_index=False)
+        self.dave = network.machine("dave")
+        (self.dave.home / "bin").mkdir()
+        (self.dave.home / "bin" / "uv").symlink_to(require("old-uv", "old-uv/bin/uv"))
+        self.dave.environ |= SETTINGS | {
+            "PATH": f"{self.dave.home}/bin:{self.dave.environ['PATH']}"
+        }
         self.laptops = (self.alice, self.bob, self.carol)
         for machine in (*self.laptops, self.builder):
             machine.environ |= SETTINGS
@@ -95,8 +105,13 @@ class Story:
 
     def the_packages_of_devpi_are_imported(self) -> None:
         with inside(self.server.pid), contextlib.ExitStack() as stack:
-            port = Servers(self.server.home, stack).get("devpi").port
-            self.server.run(f"dpip private import http://127.0.0.1:{port}{INDEX_PATHS['devpi']}")
+            devpi = Servers(self.server.home, stack).get("devpi")
+            upload_to_devpi(devpi, PATCHED_CHAIR)
+            command = f"dpip private import http://127.0.0.1:{devpi.port}{INDEX_PATHS['devpi']}"
+            # The chair is the public one with a patch. Strangers have registered the other names.
+            assert self.server.run(command, fails=True).count("skipped, because upstream") == 3
+            self.server.run("dpip private extend chair")
+            assert "Imported 3 files" in self.server.run(f"{command} --if-public take")
 
     def three_laptops_join(self) -> None:
         for laptop in self.laptops:
@@ -136,6 +151,52 @@ class Story:
         assert "desk" in self.build_image()
         wheels = [seen.path for seen in self.index.requests if seen.path.endswith(".whl")]
         assert len(wheels) == 2, "the team downloads each file once"
+
+    def members_type_only_uv_and_pip(self) -> None:
+        alice, bob, dave = self.alice, self.bob, self.dave
+        blog = "cd ~/blog;"
+        alice.run("uv init -q --bare ~/blog")
+        assert "+ chair==1.0\n" in alice.run(f"{blog} uv add chair desk")
+        assert TEAM not in (alice.home / "blog" / "uv.lock").read_text()
+        refusal = " ".join(alice.run(f"{blog} uv add lamp", fails=True).split())
+        add = f"uv add --index team={TEAM}/private/ lamp"
+        assert add in refusal
+        assert f"{TEAM}/private/" in alice.run(f"{blog} dpip doctor")
+        output = alice.run(f"{blog} {add}")
+        assert "+ bulb==1.0" in output
+        assert "+ chair==1.0+acme1" in output
+        assert "problem" not in alice.run(f"{blog} dpip doctor")
+        lock = (alice.home / "blog" / "uv.lock").read_text()
+        packages = tomllib.loads(lock)["package"]
+        of_team = {each["name"] for each in packages if TEAM in str(each["source"])}
+        assert of_team == {"bulb", "chair", "lamp"}
+        assert not re.search(r"127\.0\.0\.1|__token__", lock)
+
+        copy = f"mkdir ~/blog; {blog} cp {alice.home}/blog/{{pyproject.toml,uv.lock}} .;"
+        assert "+ bulb==1.0" in bob.run(f"{copy} uv sync --locked")
+        assert "dpip:" not in bob.run(f"{blog} rm uv.lock; dpip run -- uv lock")
+        assert (bob.home / "blog" / "uv.lock").read_text() == lock
+        assert "`dpip join`" in " ".join(dave.run(f"{copy} uv sync --locked", fails=True).split())
+        dave.run(f"dpip join {self.server.run('dpip invite dave 2> /dev/null')}")
+        assert "+ chair==1.0+acme1" in dave.run(f"{blog} uv sync --locked")
+        assert "+ lamp==1.0" in dave.run(f"{blog} uv remove lamp; uv add lamp")
+        assert "chair-1.0+acme1" in dave.run("pip install -t ~/site lamp chair")
+
+    def the_patch_breaks_no_lock(self) -> None:
+        alice = self.alice
+        (alice.home / "old.txt").write_text(f"chair==1.0 --hash=sha256:{CHAIR.sha256}")
+        commands = ("pip install", "uv pip install", "dpip install", "dpip install --use-pip")
+        for number, command in enumerate(commands):
+            install = f"cd ~; {command}"
+            alice.run(f"{install} --target ~/old{number} --require-hashes -r old.txt")
+            assert (alice.home / f"old{number}" / "chair-1.0.dist-info").exists()
+            wanted = "chair==1.0+acme1" if command.startswith("uv") else "chair"
+            alice.run(f"{install} --target ~/new{number} {wanted}")
+            assert (alice.home / f"new{number}" / "chair-1.0+acme1.dist-info").exists()
+        alice.run("cd ~; dpip resolve chair -o pylock.toml")
+        [chair] = tomllib.loads((alice.home / "pylock.toml").read_text())["packages"]
+        assert chair["version"] == "1.0+acme1"
+        assert chair["index"].startswith(TEAM)
 
     def build_image(self, *, extra: str = "") -> str:
         """Carry out the Dockerfile of the guide, where only the team's node can be reached."""
@@ -193,6 +254,7 @@ class Story:
         bob.run("dpip node stop")
         assert "+ lamp==1.0" in bob.run(f"{NEW_ENVIRONMENT} dpip run -- uv sync --locked")
         assert "Installing lamp (1.0)" in bob.run(f"{NEW_ENVIRONMENT} {POETRY} install")
+        assert "+ chair==1.0+acme1" in bob.run("cd ~/blog; rm -r .venv; uv sync --locked")
         assert "lamp-1.0" in bob.run("pip install -t ~/site lamp desk")
         assert REASON in bob.run("dpip run -- uv sync --locked --extra demo", fails=True)
         assert "ago still hold" in bob.run("dpip doctor", fails=True)
@@ -229,6 +291,8 @@ def test_the_rules_of_a_team_hold_in_the_office_at_home_and_on_the_train(tmp_pat
         story.three_laptops_join()
         story.alice_locks_the_project()
         story.everybody_installs()
+        story.members_type_only_uv_and_pip()
+        story.the_patch_breaks_no_lock()
         story.a_release_is_blocked_while_carol_sleeps()
         story.bob_works_on_a_train()
         story.the_token_of_carol_is_revoked()
