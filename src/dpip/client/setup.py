@@ -44,7 +44,7 @@ from dpip.base.http.pip_config import (
     public_index,
 )
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.base.http.urls import index_root, location_of
+from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.system.places import PIP_FILE, environment_program
 from dpip.base.system.programs import find_program
 from dpip.client import shell_files
@@ -358,12 +358,13 @@ def _uv_tables(
     for root, files in indexes.items():
         if root == index_root(index):
             continue
-        word = hashlib.sha256(root.encode()).hexdigest()[:8]
+        # Without the login: shells that are open must still fit after a new invitation.
+        word = hashlib.sha256(without_credentials(root).encode()).hexdigest()[:8]
         name = f"{PROXIED_INDEX}-{word}"
         known.append({"name": name, "url": root, "explicit": True, "artifact-base-url": files})
         proxies.append({
             "name": f"{proxy_name}-{word}",
-            "url": f"{url}/upstream/{location_of(root)}",
+            "url": f"{url}/upstream/{location_of(without_credentials(root))}",
             # By its URL, uv would take a project's own entry, and miss the `artifact-base-url`.
             "proxy-for": name,
             "artifact-base-url": f"{url}/upstream/{location_of(files)}",

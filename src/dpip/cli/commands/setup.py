@@ -26,11 +26,12 @@ from dpip.base.http.credentials import Credentials
 from dpip.base.http.pip_config import pip_index, public_index
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
+from dpip.base.invitation import Invitation
 from dpip.base.system.programs import find_program
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
-from dpip.client import control, service, setup, shell_files, uv_caches
+from dpip.client import control, service, setup, shell_files, team_login, uv_caches
 from dpip.client.control import SETUP_HINT
 from dpip.client.ipc.owner import Owner, readable_url, with_token
 from dpip.client.ipc.process import read_record
@@ -120,11 +121,17 @@ def set_up(
     node = _url(config, scope)
     indexes = _public_hosts(config).indexes
     uv_way = uv_way or _default_uv_way(scope, may_ask=not dry_run)
+    # The token is this user's secret, so it is written for no other scope.
+    team = Invitation.parse(config.team) if config.team and scope == "user" else None
+    if team is not None:
+        indexes = {**indexes, **team_login.proxied_index(team)}
     planned = list(
         setup.changes(
             scope, Path.cwd(), os.environ, node, own["index_url"], indexes=indexes, uv_way=uv_way
         )
     )
+    if team is not None:
+        planned = team_login.with_logins(planned, team, os.environ)
     files = {each.path: each for each in planned if each.path}
     changed = {each.tool for each in files.values()}
     answer: dict[str, Any] = {
@@ -151,7 +158,9 @@ def set_up(
             if not path.exists():
                 record.created.append(str(path))
             record.files[str(path)] = scope
-            setup.write(path, each.text, private="@" in node and node in each.text)
+            has_token = team is not None and team.token in each.text
+            has_login = "@" in node and node in each.text
+            setup.write(path, each.text, private=has_login or has_token)
     # Another file or a variable may have priority.
     variables = setup.uv_variables(node, indexes) if uv_way is UvWay.VARIABLES else {}
     tools = setup.plain_tools(Path.cwd(), {**os.environ, **variables}, record.node)

@@ -7,11 +7,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.http.urls import without_credentials
 from dpip.base.units import counted, format_days
 from dpip.features.guard.policy import describe
 from dpip.features.guard.rules import Ruling, moment, short_line
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.simple.routing import DEFAULT_SOURCE, EXTENDED, PRIVATE, TEAM, shown_routes
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -19,6 +18,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.policy import GuardPolicy
 
 _SOURCES = {
+    EXTENDED: "from upstream, with uploads",
     PRIVATE: "private",
     TEAM: "from the team's node",
     DEFAULT_SOURCE: "from upstream",
@@ -66,7 +66,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
             blocks=policy.blocks,
             exceptions=[each for each in policy.rulings if (each.until or 0) > time.time()],
             cooldowns=[each for each in cooldowns if each.seconds],
-            routes={pattern: without_credentials(routes[pattern]) for pattern in sorted(routes)},
+            routes=shown_routes(routes),
             malware_feeds=policy.feed_count,
             team_malware=len(team.malicious),
         )

@@ -22,7 +22,7 @@ from dpip.store.catalog.deletions import quarantined_elsewhere
 from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.policy import ClientActivity, Guard
