@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -12,11 +13,14 @@ from tests.node import nodes
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
-from dpip.features.guard.rules import Action
+from dpip.features.guard.copies import Copy, Fault
+from dpip.features.guard.rules import Action, Subject
 from dpip.features.private import changes
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED
+from dpip.features.private.recovery import relist_uploads
 from dpip.simple.archive_metadata import describe
+from dpip.simple.routing import uploads_of
 from dpip.simple.upload import Upload, UploadForbidden
 
 PATCH, TOOL = wheel("demo", "1.0+acme1"), wheel("acme-tool", "1.0")
@@ -118,6 +122,40 @@ async def test_a_name_that_was_taken_is_extended_and_then_given_back(office: Off
         await upload(office, PATCH)
     log = PrivatePackages(office.server.stored.state).log("demo")
     assert [each.action for each in log] == ["upload", "extend", "delete", "give-back"]
+
+
+@in_office(cooldown="7d")
+async def test_the_rules_know_an_upload_by_the_name_of_its_project(office: Office) -> None:
+    await change(office, "extend_project")
+    await upload(office, PATCH)
+    guard = office.server.features.guard
+    judge = await guard.judge()
+    copy = Copy("demo", "1.0+acme1", "venv", ["py3-none-any"])
+    assert not await asyncio.to_thread(judge.examine, [copy], {}, are_new=True)
+    [row] = guard.watch.explain(Subject("demo", "1.0+acme1"))["files"]
+    assert (row["filename"], row["decision"]) == (PATCH.filename, "served")
+
+    await office.rule(Action.BLOCK, PATCH.sha256)
+    assert judge.suspects(["demo"]).names == ["demo"], "or it would stay in uv's cache"
+    [found] = await asyncio.to_thread(judge.forbidden, [copy])
+    assert found.fault is Fault.BLOCKED
+    for subject in ("demo", PATCH.sha256):
+        assert [each.release for each in guard.watch.who_has(Subject.parse(subject))] == [
+            "demo==1.0+acme1"
+        ]
+
+
+@in_office()
+async def test_a_recovery_lets_no_upload_take_the_name_of_its_project(office: Office) -> None:
+    await change(office, "extend_project")
+    await upload(office, PATCH)
+    await office.server.pages.writes.finish_all()
+    stored = office.server.stored
+    for table in ("uploads", "routes"):
+        stored.state.write(f"DELETE FROM {table}")
+    await asyncio.to_thread(relist_uploads, stored)
+    assert stored.routes().extends("demo")
+    assert PrivatePackages(stored.state).projects() == [uploads_of("demo")]
 
 
 @in_office()

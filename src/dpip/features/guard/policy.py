@@ -38,7 +38,7 @@ from dpip.features.guard.store import RulingLog, team_rules, team_serial
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.news.trust import key_hash
 from dpip.simple.names import project_from_filename
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of, uploads_of
 from dpip.store.catalog import deletions
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL
@@ -382,9 +382,11 @@ class Guard:
 
     def known_files(self, name: str) -> list[tuple[str, str, str]]:
         """Return (key, SHA-256 or key, file name) of all files that a project has or had."""
-        known = ((f.key, f.sha256 or f.key, f.filename) for f in self.catalog.known_files(name))
+        files = (*self.catalog.known_files(name), *self.catalog.known_files(uploads_of(name)))
+        known = ((file.key, file.sha256 or file.key, file.filename) for file in files)
         return sorted(known, key=lambda row: row[2])
 
     def listings(self, sha256: str) -> list[tuple[str, str]]:
         """Return (project, file name) wherever a page lists or listed the file with a hash."""
-        return [(file.project, file.filename) for file in self.catalog.files_with_hash(sha256)]
+        files = self.catalog.files_with_hash(sha256)
+        return [(project_of(file.project), file.filename) for file in files]

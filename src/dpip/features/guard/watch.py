@@ -18,6 +18,7 @@ from dpip.features.guard.alarms import age_unknown, malware_served
 from dpip.features.guard.environments import installations
 from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, short_line, version_of
 from dpip.features.guard.store import MAX_DOWNLOADS, GuardHistory
+from dpip.simple.routing import project_of, uploads_of
 from dpip.store.catalog.deletions import quarantined_elsewhere
 from dpip.store.catalog.tombstones import Reason
 
@@ -90,7 +91,7 @@ class Watch:
         used = set[str]()
         for (key, _), since in activity.downloads.items():
             if listings := catalog.listings(key):
-                used.update(name for name, _ in listings)
+                used.update(project_of(page) for page, _ in listings)
             else:
                 self._arriving[key] = since
         requests = dict.fromkeys(used | self._arrived(), 0) | dict(activity.requests)
@@ -194,7 +195,8 @@ class Watch:
         name, known = _files(guard, subject)
         rules, listed = guard.block_rules(name), listed_files(guard.catalog.project(name))
         decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
-        on_page = {file.key for file in listed}
+        uploads = listed_files(guard.catalog.project(uploads_of(name)))
+        on_page = {file.key for file in (*listed, *uploads)}
         usual = "no rule applies"
         if guard.policy.longest_cooldown:
             usual = (
@@ -203,6 +205,8 @@ class Watch:
         files, unknown = [], set(guard.of_unknown_age(name))
         for key, sha256, filename in known:
             reason = age_unknown(name).message if filename in unknown else usual
+            if any(file.key == key for file in uploads):
+                reason = "it was uploaded, so no cooldown applies"
             row = {"decision": "served", "reason": reason, "hint": ""}
             if notice := guard.about_file(key, filename) or decided.get(filename):
                 row = {"decision": notice.kind, "reason": notice.message, "hint": notice.hint}

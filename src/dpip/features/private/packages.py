@@ -298,11 +298,15 @@ class PrivatePackages:
 
     def restore_file(self, file: File, made: Distribution) -> None:
         """List a file again from its page after `state.db` was lost; without its uploader."""
-        self._state.write(
-            "INSERT OR IGNORE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,'',?,NULL,0)",
-            made.filename, made.name, made.version, file.sha256, file.size,
-            made.requires_python, made.metadata, made.is_wheel, file.upload_time, file.yanked,
-        )  # fmt: skip
+        with self._state.transaction() as database:
+            database.execute(
+                "INSERT OR IGNORE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,'',?,NULL,0)",
+                (
+                    made.filename, _page_of(database, made.name), made.version, file.sha256,
+                    file.size, made.requires_python, made.metadata, made.is_wheel,
+                    file.upload_time, file.yanked,
+                ),
+            )  # fmt: skip
 
     def routes(self) -> dict[str, str]:
         """Return the routes that the owner has set, which may forbid an upload."""

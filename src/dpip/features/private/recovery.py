@@ -9,7 +9,7 @@ from dpip.base.errors import DpipError
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.archive_metadata import read_distribution
 from dpip.simple.codecs import decode_json_page
-from dpip.simple.routing import PRIVATE
+from dpip.simple.routing import PRIVATE, project_of
 from dpip.store.content_store import ipfs_errors, opened
 
 if TYPE_CHECKING:
@@ -24,7 +24,12 @@ def relist_uploads(databases: Databases) -> None:
     with opened(databases.home.root) as contents:
         for (name,) in catalog.read("SELECT name FROM projects WHERE source=?", PRIVATE):
             page = catalog.page(name)
-            for file in decode_json_page(page.json).files if page else ():
+            files = decode_json_page(page.json).files if page else ()
+            project = project_of(name)
+            if files and name != project and not databases.routes().extends(project):
+                # Otherwise these uploads would take the name of the public project.
+                private.extend(project, "recovery")
+            for file in files:
                 sha256 = file.sha256 or ""
                 try:
                     with ipfs_errors():

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.simple.codecs import render
 from dpip.simple.model import Project
-from dpip.simple.routing import DEFAULT_SOURCE, project_of
+from dpip.simple.routing import DEFAULT_SOURCE, project_of, uploads_of
 from dpip.store.catalog import page_rows, schema
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import (
@@ -373,9 +373,10 @@ class Catalog:
         return list({_pair(file): file for file in found}.values())
 
     def files_of_all_indexes(self, project: str) -> list[FileRecord]:
-        """Return `known_files` of the node's own index, and then of the others."""
-        urls = (OWN_INDEX, *self.indexes_with_files(project))
-        return [file for url in urls for file in self.for_index(url).known_files(project)]
+        """Return `known_files` of the node's own index, of the others, and of uploads."""
+        pages = [(url, project) for url in (OWN_INDEX, *self.indexes_with_files(project))]
+        pages.append((OWN_INDEX, uploads_of(project)))
+        return [file for url, name in pages for file in self.for_index(url).known_files(name)]
 
     def file_urls(self, project: str) -> dict[str, str]:
         """Return the URLs of the files on a project's page by name."""
