@@ -20,6 +20,7 @@ from dpip.features.guard.rules import Action
 from dpip.features.guard.team_rules import TeamRules, encode_rules
 from dpip.features.team import protocol
 from dpip.features.team.client import TeamClient
+from dpip.features.team.overview import members_of
 from dpip.features.team.protocol import AskRules, RulesAnswer
 from dpip.node.http.asgi_adapter import application_of
 from dpip.settings import Settings
@@ -239,5 +240,7 @@ async def test_made_up_machines_do_not_crowd_out_members(office: Office) -> None
         real,
         "alice, fake0",
         "alice, fake1",
-        "alice: more than 3 machines",
+        "alice, more than 3 machines",
     ]
+    listed = members_of(members.contacts(), 1, {"alice"}, 0.0)
+    assert {each.state for each in listed} == {"outdated"}, "the invitation has not ended"

@@ -135,8 +135,9 @@ class Members:
         self._seen = {name: at for name, at in self._seen.items() if at > now - MAX_AGE}
         if sum(name.startswith(prefix) for name in self._seen) < MAX_MACHINES:
             return True
-        # One line says that the list is incomplete. It is too old to be waited for.
-        self._seen[f"{invitation}: more than {MAX_MACHINES} machines"] = now - PATIENCE
+        # One line says that the list is incomplete. It counts as a machine that lacks the rules,
+        # and is too old to be waited for.
+        self._seen[f"{prefix}more than {MAX_MACHINES} machines"] = now - PATIENCE
         self._is_saved = False
         return False
 
