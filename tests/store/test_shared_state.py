@@ -2,20 +2,34 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
+import json
 import shutil
 import sqlite3
 import sys
 import threading
-from contextlib import closing
+import time
+from collections.abc import Callable
+from contextlib import aclosing, closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-from dpip.base.errors import OnAnotherMachine
+from dpip.base import output
+from dpip.base.errors import HomeNotWritable, OnAnotherMachine
 from dpip.base.system.databases import copied
-from dpip.client import changes
+from dpip.cache.files.traffic import Traffic
+from dpip.client import changes, uv_caches
+from dpip.client.uv_caches import KnownCache
+from dpip.compose import build
+from dpip.features.team.overview import TeamOverview
 from dpip.features.team.stored_rules import Teams
 from dpip.home import Home
+from dpip.node.core import TRAFFIC_MARK
+from dpip.settings import Settings
+from dpip.store import shared_state
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.state import StateLost
@@ -62,10 +76,71 @@ def test_a_change_that_needs_the_keeper_is_refused_and_undone(keeper: Path) -> N
         databases.state.write("INSERT INTO blocked_nodes VALUES ('one')")
 
     guest = guest_of(keeper, "guest")
-    with pytest.raises(OnAnotherMachine):
-        changes.change(guest, remove_peer)
-    with Databases(guest) as databases:
-        assert not databases.state.read("SELECT * FROM blocked_nodes")
+    with Databases(guest) as of_running_node:
+        with pytest.raises(OnAnotherMachine):
+            changes.change(guest, remove_peer)
+        assert not of_running_node.state.read("SELECT * FROM blocked_nodes")
+
+
+def add_ruling(databases: Databases) -> None:
+    databases.state.write("INSERT INTO rulings VALUES ('topic', 1, x'00')")
+
+
+def has_rulings(home: Path) -> bool:
+    with Databases(home) as databases:
+        return databases.state.has_rulings()
+
+
+def test_a_ruling_that_cannot_be_passed_on_holds_nowhere(keeper: Path) -> None:
+    guest = guest_of(keeper, "guest")
+    with (
+        patch("dpip.base.output.write", side_effect=HomeNotWritable("read-only")),
+        pytest.raises(HomeNotWritable),
+    ):
+        changes.change(guest, add_ruling)
+    assert not has_rulings(guest)
+
+
+def test_a_guest_can_block_although_the_home_is_full(keeper: Path) -> None:
+    reserve = Home(keeper).reserve
+
+    def needing_room(write: Callable[..., None]) -> Callable[..., None]:
+        def limited(*arguments: object, **options: object) -> None:
+            if reserve.exists():
+                raise OSError(errno.EDQUOT, "quota")
+            write(*arguments, **options)
+
+        return limited
+
+    reserve.touch()
+    with patch.object(output, "write", needing_room(output.write)):
+        changes.change(guest_of(keeper, "guest"), add_ruling)
+    with patch.object(shared_state, "take_in", needing_room(shared_state.take_in)):
+        assert has_rulings(keeper)
+
+
+def test_a_guest_sweeps_the_caches_that_were_set_up_on_the_keeper(keeper: Path) -> None:
+    guest, cache = guest_of(keeper, "guest"), KnownCache(keeper.with_name("uv"), "")
+    uv_caches.remember_caches(keeper, [cache])
+    assert uv_caches.known_caches(guest) == [cache]
+    uv_caches.forget_caches(guest)
+    assert not uv_caches.known_caches(keeper)
+
+
+def test_a_guest_counts_neither_the_savings_nor_the_members_of_the_keeper(keeper: Path) -> None:
+    counted = Traffic()
+    counted.add(time.time(), cache=1000)
+    with Databases(keeper) as databases:
+        databases.catalog.set_mark(TRAFFIC_MARK, counted.encode()).result()
+        databases.catalog.set_mark("members", json.dumps({"alice, laptop": time.time()})).result()
+
+    async def overview() -> TeamOverview:
+        settings = Settings(home=guest_of(keeper, "guest"), offline=True)
+        async with aclosing(build(settings)) as node:
+            return await node.features.team.overview()
+
+    team = asyncio.run(overview())
+    assert (team.members, team.savings.saved_bytes) == ([], 0)
 
 
 def test_a_guest_has_the_newest_rules_of_the_team(keeper: Path) -> None:

@@ -90,8 +90,9 @@ RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 """Commands that parse their arguments themselves."""
 
 NEED_KEEPER: frozenset[str] = frozenset(
-    {"index", "ipfs", "mirror", "invite", "private import", "peers remove", "store pin"}
-    | {"store unpin", "store pins", "node backup", "node restore", "node recover"}
+    {"index", "ipfs", "mirror", "invite", "peers remove"}
+    | {"private import", "private extend", "private give-back"}
+    | {"store pin", "store unpin", "store pins", "node backup", "node restore", "node recover"}
 )
 """Commands that a guest of a shared home refuses: it has no lasting place for what they keep."""
 

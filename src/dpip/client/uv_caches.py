@@ -89,9 +89,10 @@ def remember_caches(home: Path, caches: Iterable[KnownCache]) -> None:
 
 
 def known_caches(home: Path) -> list[KnownCache]:
-    """Return the caches that commands have recorded."""
+    """Return the caches that commands have recorded; on a guest, also those of the keeper."""
+    records = {path.name: path for folder in _records(home) for path in folder.glob("*")}
     found = []
-    for record in sorted(Home(home).uv_caches.glob("*")):
+    for _, record in sorted(records.items()):
         # A record without its separator was cut off by a full disk.
         with contextlib.suppress(OSError, ValueError):
             folder, uv = os.fsdecode(record.read_bytes()).split("\0")
@@ -101,4 +102,10 @@ def known_caches(home: Path) -> list[KnownCache]:
 
 def forget_caches(home: Path) -> None:
     """Make the node leave all caches alone."""
-    shutil.rmtree(Home(home).uv_caches, ignore_errors=True)
+    for folder in _records(home):
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _records(home: Path) -> tuple[Path, Path]:
+    # `dpip setup` runs on one machine of a shared home, and plain uv then on all of them.
+    return Home(home).shared.uv_caches, Home(home).uv_caches

@@ -65,7 +65,9 @@ class NodeCore:
         self.pages = Pages(settings, stored, index)
 
         # Files
-        self.traffic = Traffic.decode(catalog.get_mark(TRAFFIC_MARK) or "")
+        # A guest's catalog is a copy. A team would count the keeper's savings once for each guest.
+        counted = None if stored.home.is_guest else catalog.get_mark(TRAFFIC_MARK)
+        self.traffic = Traffic.decode(counted or "")
         self.origin = OriginSource(index.files, settings.offline)
         self.file_sources: list[BlobSource] = [
             BucketSource(archives, index.is_private),

@@ -23,9 +23,10 @@ from dpip.base.cache_directory import state
 from dpip.base.system.databases import columns, copied, version_of
 from dpip.base.system.locks import writing
 from dpip.home import Home, disk_errors
+from dpip.store.disk_reserve import with_room
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
 _PASSED_ON = ("rulings", "routes")
@@ -78,28 +79,46 @@ def copy_in(home: Home, database: sqlite3.Connection) -> None:
 def passing_on(home: Home, database: sqlite3.Connection) -> Iterator[None]:
     """Tell all machines what the block changes in a guest's database.
 
-    Raises OnAnotherMachine if only the keeper can make that change, and errors of the disk.
+    If that fails, the change is undone. Raises OnAnotherMachine if only the keeper can make it, and
+    errors of the disk.
     """
-    import msgspec  # noqa: PLC0415 - slow, rarely needed
-
     with disk_errors(home.changes), writing(home.changes_lock):
         before = _rows(database)
-        # If the change is not passed on, the next copy undoes it.
+        # If this process is killed before the change is passed on, the next one copies anew.
         home.state_version.unlink(missing_ok=True)
         yield
-        change: _Change = {
-            table: (list(before[table] - rows), list(rows - before[table]))
-            for table, rows in _rows(database).items()
-            if rows != before[table]
-        }
-        if change.keys() - _PASSED_ON:
-            home.require_keeper("this change")
-        if change:
-            home.changes.mkdir(mode=0o700, exist_ok=True)
-            # After all that are waiting, even if the clocks of the machines differ.
-            times = [int(path.name.partition("-")[0]) + 1 for path in _waiting(home)]
-            name = f"{max([time.time_ns(), *times]):020}-{os.urandom(8).hex()}.change"
-            output.write(home.changes / name, msgspec.msgpack.encode(change), private=True)
+        after = _rows(database)
+        change = _difference(before, after)
+        try:
+            if change.keys() - _PASSED_ON:
+                home.require_keeper("this change")
+            if change:
+                with_room(home.shared.root, lambda: _write(home, change))
+        except BaseException:
+            # The node of this machine reads the same database, and a copy removes no rulings.
+            with database:
+                database.execute("BEGIN IMMEDIATE")
+                _apply(_difference(after, before), database, tables=before)
+            raise
+
+
+def _difference(old: dict[str, set[_Row]], new: dict[str, set[_Row]]) -> _Change:
+    return {
+        table: (list(old[table] - rows), list(rows - old[table]))
+        for table, rows in new.items()
+        if rows != old[table]
+    }
+
+
+def _write(home: Home, change: _Change) -> None:
+    import msgspec  # noqa: PLC0415 - slow, rarely needed
+
+    with disk_errors(home.changes):
+        home.changes.mkdir(mode=0o700, exist_ok=True)
+        # After all that are waiting, even if the clocks of the machines differ.
+        times = [int(path.name.partition("-")[0]) + 1 for path in _waiting(home)]
+        name = f"{max([time.time_ns(), *times]):020}-{os.urandom(8).hex()}.change"
+        output.write(home.changes / name, msgspec.msgpack.encode(change), private=True)
 
 
 def _waiting(home: Home) -> list[Path]:
@@ -123,8 +142,10 @@ def _read(home: Home) -> dict[Path, _Change]:
     return changes
 
 
-def _apply(change: _Change, database: sqlite3.Connection) -> None:
-    for table in _PASSED_ON:
+def _apply(
+    change: _Change, database: sqlite3.Connection, tables: Iterable[str] = _PASSED_ON
+) -> None:
+    for table in tables:
         removed, added = change.get(table, ([], []))
         names = columns(database, table)
         condition = " AND ".join(f"{name} IS ?" for name in names)
@@ -158,13 +179,12 @@ def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None
     for row in source.execute(f"SELECT {','.join(names)} FROM teams").fetchall():
         team = dict(zip(names, row, strict=True))
         query = "SELECT serial, is_joined FROM teams WHERE key=:key"
-        # Which team counts is up to the node here, by its settings.
-        serial, team["is_joined"] = database.execute(query, team).fetchone() or (
-            0,
-            team["is_joined"],
-        )
-        if team["serial"] >= serial:
-            database.execute(f"REPLACE INTO teams VALUES ({_marks(names)})", [*team.values()])
+        if own := database.execute(query, team).fetchone():
+            # Which team counts is up to the node here, by its settings.
+            own_serial, team["is_joined"] = own
+            if own_serial > team["serial"]:
+                continue
+        database.execute(f"REPLACE INTO teams VALUES ({_marks(names)})", [*team.values()])
 
 
 def _shared_tables(database: sqlite3.Connection) -> list[str]:

@@ -123,8 +123,13 @@ class State:
     def catch_up(self) -> None:
         """Apply what other machines that share the home have changed."""
         update = shared_state.copy_in if self._home.is_guest else shared_state.take_in
-        with disk_errors(self._home.root), self.connection() as connection:
-            update(self._home, connection)
+
+        def apply() -> None:
+            with disk_errors(self._home.root), self.connection() as connection:
+                update(self._home, connection)
+
+        # Until this has succeeded, no command runs and no package is served.
+        self.even_if_full(apply)
 
     def passing_on(self) -> contextlib.AbstractContextManager[None]:
         """Return the context in which a command on a guest makes a change for all machines."""

@@ -147,7 +147,8 @@ def set_up(
         _create_folders(files, record)
         record.node = answer["node"]
         _change_settings(config.home, own, record)
-        uv_caches.remember_caches(config.home, uv_caches.caches_of_user(os.environ))
+        for_all_machines = Home(config.home).shared.root
+        uv_caches.remember_caches(for_all_machines, uv_caches.caches_of_user(os.environ))
         answer["service"] = _start(config, as_service=as_service)
         record.port = config.port
         for path, each in files.items():

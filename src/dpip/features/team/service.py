@@ -171,8 +171,9 @@ class TeamService(Service, Explainer):
 
     async def listed_members(self) -> list[Member]:
         """Return the machines that have asked this node for the rules."""
-        if not (contacts := self.members.contacts()):
-            # A node without members need not put its rules together.
+        contacts = self.members.contacts()
+        # A guest has a copy of the keeper's list, but not the serial to compare it with.
+        if not contacts or self._core.stored.home.is_guest:
             return []
         tokens = await asyncio.to_thread(PrivatePackages(self._core.stored.state).tokens)
         now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"

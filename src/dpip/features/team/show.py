@@ -14,6 +14,7 @@ from dpip.client import control
 from dpip.client.ipc.admin import Admin
 from dpip.features.team.overview import TeamOverview, about_members
 from dpip.features.team.status import team_lines
+from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
@@ -31,6 +32,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Ask the node, which is started if necessary; returns the exit code."""
     loaded = settings.load()
+    if Home(loaded.home).is_guest and control.serves_others(loaded.home):
+        Home(loaded.home).require_keeper("the list of members")
     answer = Admin(loaded.home, control.ensure_running(loaded)).get("team_overview")
     if args.json:
         print_result(answer, as_json=True)
