@@ -146,6 +146,15 @@ async def test_the_rules_know_an_upload_by_the_name_of_its_project(office: Offic
 
 
 @in_office()
+async def test_a_file_of_a_snapshot_is_listed_beside_upstreams_at_once(office: Office) -> None:
+    await change(office, "extend_project")
+    (path := office.folder / PATCH.filename).write_bytes(PATCH.content)
+    add = office.server.features.private.changes["add_upload"]
+    await add(path=str(path), project="demo", filename=PATCH.filename, sha256=PATCH.sha256)
+    assert PATCH.filename in office.server.stored.catalog.file_urls(uploads_of("demo"))
+
+
+@in_office()
 async def test_a_recovery_lets_no_upload_take_the_name_of_its_project(office: Office) -> None:
     await change(office, "extend_project")
     await upload(office, PATCH)

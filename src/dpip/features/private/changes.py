@@ -43,7 +43,7 @@ def remove_token(databases: Databases, name_or_id: str) -> None:
 
 
 def add_upload(databases: Databases, path: str, project: str, filename: str, sha256: str) -> str:
-    """List a file of a snapshot as private; return its project. Raises FileExists.
+    """List a file of a snapshot as private; return its page. Raises FileExists.
 
     The caller stores the archive afterwards.
     """
@@ -51,7 +51,7 @@ def add_upload(databases: Databases, path: str, project: str, filename: str, sha
     made = describe(source, filename, project)
     upload = Upload(made, source, source.stat().st_size, sha256, owner="snapshot")
     PrivatePackages(databases.state).add_file(upload, format_time(datetime.now(UTC)))
-    return project
+    return uploads_of(project) if databases.routes().extends(project) else project
 
 
 def yank_upload(databases: Databases, filename: str, reason: str | None, user: str) -> str:

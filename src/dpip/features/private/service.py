@@ -53,7 +53,7 @@ class PrivateService(Service):
             "public_names": self.public_names,
             **operation(changes.add_token),
             **operation(changes.remove_token),
-            # These return the project whose page they have changed.
+            # These return the name of the page that they have changed.
             **operation(changes.add_upload, then=self._refresh),
             **operation(changes.yank_upload, then=self._refresh),
             **operation(changes.delete_upload, then=self._refresh),
