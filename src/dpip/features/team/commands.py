@@ -149,7 +149,10 @@ def _join(args: argparse.Namespace) -> Result:
         # The tools were set up before. They still need the login, or that of a new invitation.
         setup.set_up(settings.load(), record, as_service=False)
     if not args.no_setup:
-        lines.append("uv's settings now have the token of the invitation: do not share that file.")
+        lines.append(
+            "The settings of uv, and of poetry if it is set up, now have the token of the"
+            " invitation: do not share those files."
+        )
     lines.append(f"For private packages in a project, name this index: {invitation.private_url}")
     lines += gap_lines()
     if answer.index and not has_same_index:
