@@ -132,7 +132,9 @@ def test_a_guest_counts_neither_the_savings_nor_the_members_of_the_keeper(keeper
     counted.add(time.time(), cache=1000)
     with Databases(keeper) as databases:
         databases.catalog.set_mark(TRAFFIC_MARK, counted.encode()).result()
-        databases.catalog.set_mark("members", json.dumps({"alice, laptop": time.time()})).result()
+        databases.catalog.set_mark(
+            "members", json.dumps({"alice, laptop": {"at": time.time()}})
+        ).result()
 
     async def overview() -> TeamOverview:
         settings = Settings(home=guest_of(keeper, "guest"), offline=True)

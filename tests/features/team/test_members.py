@@ -18,12 +18,17 @@ from tests.waiting import until_async
 from dpip.compose import build
 from dpip.features.guard.rules import Action, Subject
 from dpip.features.private.packages import ImportedFile, PrivatePackages
+from dpip.features.team.members import Contact, Members
 from dpip.features.team.stored_rules import Teams
 from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
 from dpip.simple.upload import UploadForbidden
 
 TOOL, IMPOSTOR = wheel("acme-tool", "1.0"), wheel("acme-tool", "99.0")
+
+
+def age(members: Members, member: str, seconds: float) -> None:
+    members._seen[member] = Contact(members._seen[member].at - seconds)
 
 
 def company_index(office: Office) -> FixtureIndex:
@@ -210,7 +215,7 @@ async def test_who_has_covers_members_and_names_those_that_are_away(office: Offi
     [of_alice] = members._seen
     await bob.problem()
     [of_bob] = members._seen.keys() - {of_alice}
-    members._seen[of_bob] -= 3600
+    age(members, of_bob, 3600)
 
     asking = asyncio.create_task(office.server.features.team.who_has("demo==1.1"))
     while not asking.done():
@@ -227,8 +232,8 @@ async def test_a_member_that_is_away_is_still_missed_after_a_restart(office: Off
     async with aclosing(build(Settings(home=office.folder / "other", offline=True))) as first:
         first.features.team.members.wanted_from("alice, laptop")
         first.features.team.members.wanted_from("bob, sold long ago")
-        first.features.team.members._seen["alice, laptop"] -= 3600
-        first.features.team.members._seen["bob, sold long ago"] -= 31 * 86400
+        age(first.features.team.members, "alice, laptop", 3600)
+        age(first.features.team.members, "bob, sold long ago", 31 * 86400)
     answers = await office.node("other").features.team.members.who_has("demo")
     assert list(answers) == ["alice, laptop"]
     assert str(answers["alice, laptop"]).startswith("last seen ")

@@ -31,7 +31,6 @@ MAX_AGE = 30 * DAY
 """Seconds after which a silent member is forgotten: at the next start, or to make room."""
 SAVE_INTERVAL = 60.0
 _MARK = "members"
-_DETAILS_MARK = "details of members"
 PATIENCE = INTERVAL + 10
 """Seconds in which a member that is connected asks for the rules."""
 CHECK_INTERVAL = 0.1
@@ -64,44 +63,33 @@ class Members:
     def __init__(self, catalog: Catalog, stop: asyncio.Event) -> None:
         self._stop = stop
         self._catalog = catalog
-        self._seen: dict[str, float] = {}
+        self._seen: dict[str, Contact] = {}
+        """By label: the name of the invitation, a comma, and that of the machine."""
         self._questions: list[_Question] = []
         self._watching: asyncio.Task[None] | None = None
         self.waiting = 0
         """The number of members in `await_change`."""
         self._is_saved = True
-        self._details: dict[str, Contact] = {}
-        """What those in `_seen` have said about themselves."""
         with contextlib.suppress(DpipError, msgspec.DecodeError):
-            details = catalog.get_mark(_DETAILS_MARK) or "{}"
-            self._details = msgspec.json.decode(details, type=dict[str, Contact])
-        with contextlib.suppress(DpipError, msgspec.DecodeError):
-            kept = msgspec.json.decode(catalog.get_mark(_MARK) or "{}", type=dict[str, float])
-            self._seen.update({name: at for name, at in kept.items() if at > time.time() - MAX_AGE})
+            kept = catalog.get_mark(_MARK) or "{}"
+            self._seen = _recent(msgspec.json.decode(kept, type=dict[str, Contact]))
 
     async def save(self) -> None:
         """Store who was seen when, unless nobody was since the last time."""
         if not self._is_saved:
             self._is_saved = True
-            text = msgspec.json.encode(dict(self._seen)).decode()
-            self._details = self.contacts()
-            details = msgspec.json.encode(self._details).decode()
+            text = msgspec.json.encode(self._seen).decode()
             with contextlib.suppress(DpipError):  # as on a full disk; the next question tries again
-                await asyncio.wrap_future(self._catalog.set_mark(_DETAILS_MARK, details))
                 await asyncio.wrap_future(self._catalog.set_mark(_MARK, text))
 
     def note(self, member: str, serial: int | None, report: MemberReport | None) -> None:
         """Keep what a listed member says about itself. Without a report, its last one stays."""
-        if member in self._seen:
-            last = self._details.get(member, Contact())
-            self._details[member] = Contact(serial=serial, report=report or last.report)
+        if (last := self._seen.get(member)) is not None:
+            self._seen[member] = Contact(last.at, serial, report or last.report)
 
     def contacts(self) -> dict[str, Contact]:
         """Return the last contact of each member."""
-        return {
-            name: msgspec.structs.replace(self._details.get(name, Contact()), at=at)
-            for name, at in self._seen.items()
-        }
+        return dict(self._seen)
 
     async def await_change(self, version: Callable[[], object]) -> None:
         """Return when `version()` changes, at a new question, or after HOLD seconds."""
@@ -132,18 +120,20 @@ class Members:
         if member in self._seen:
             return True
         now, prefix = time.time(), f"{invitation}, "
-        self._seen = {name: at for name, at in self._seen.items() if at > now - MAX_AGE}
+        self._seen = _recent(self._seen)
         if sum(name.startswith(prefix) for name in self._seen) < MAX_MACHINES:
             return True
         # One line says that the list is incomplete. It counts as a machine that lacks the rules,
         # and is too old to be waited for.
-        self._seen[f"{prefix}more than {MAX_MACHINES} machines"] = now - PATIENCE
+        self._seen[f"{prefix}more than {MAX_MACHINES} machines"] = Contact(now - PATIENCE)
         self._is_saved = False
         return False
 
     def wanted_from(self, member: str) -> list[str]:
         """Note that a member is connected; return the subjects that it has to report on."""
-        self._seen[member], self._is_saved = time.time(), False
+        last = self._seen.get(member, Contact())
+        self._seen[member] = msgspec.structs.replace(last, at=time.time())
+        self._is_saved = False
         return [each.subject for each in self._questions if member not in each.answers]
 
     def report(self, member: str, subject: str, copies: list[Holding]) -> None:
@@ -158,7 +148,7 @@ class Members:
     async def who_has(self, subject: str) -> dict[str, list[Holding] | str]:
         """Return each member's copies of a subject, or a text that says why it did not answer."""
         recent = time.time() - PATIENCE
-        question = _Question(subject, {name for name, at in self._seen.items() if at > recent})
+        question = _Question(subject, {name for name, c in self._seen.items() if c.at > recent})
         self._questions.append(question)
         try:
             if question.waiting:
@@ -166,5 +156,10 @@ class Members:
                     await asyncio.wait_for(question.is_answered.wait(), PATIENCE)
         finally:
             self._questions.remove(question)
-        silent = {name: f"last seen {moment(at)}" for name, at in self._seen.items()}
+        silent = {name: f"last seen {moment(c.at)}" for name, c in self._seen.items()}
         return {**silent, **question.answers}
+
+
+def _recent(contacts: dict[str, Contact]) -> dict[str, Contact]:
+    oldest = time.time() - MAX_AGE
+    return {name: contact for name, contact in contacts.items() if contact.at > oldest}

@@ -20,7 +20,7 @@ from dpip.base.invitation import Invitation
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.guard.summary import RuleSummary
-from dpip.features.private.packages import PrivatePackages
+from dpip.features.private.packages import PrivatePackages, format_time
 from dpip.features.team import protocol
 from dpip.features.team.client import TeamClient
 from dpip.features.team.members import SAVE_INTERVAL, Members
@@ -176,7 +176,7 @@ class TeamService(Service, Explainer):
         if not contacts or self._core.stored.home.is_guest:
             return []
         tokens = await asyncio.to_thread(PrivatePackages(self._core.stored.state).tokens)
-        now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+        now = format_time(datetime.now(UTC))
         valid = {token.name for token in tokens if token.expires is None or token.expires > now}
         return members_of(contacts, await self._team_server.serial(), valid, time.time())
 
