@@ -39,7 +39,8 @@ class NodeInterface:
 
     With only a name and a profile, the node uses protocol 1.0 and also signs: it accepts plain
     messages, and sends them to peers without a key. `allow_unsigned=False` restricts it to the
-    signed protocol, `keyless=True` to the plain one. `first_contact` is a URL, or `RID@URL`.
+    signed protocol, `keyless=True` to the plain one. `first_contact` is a URL, or `RID@URL`;
+    `first_contact_token` is sent to that URL alone, as a bearer token.
     `successors` are the nodes that replace others, by the old RID: see `hand_over`.
 
     State is stored in the identity file (with the key beside it) and the cache directory; for a
@@ -80,6 +81,7 @@ class NodeInterface:
         network: NetworkInterface | None = None,
         processor: ProcessorInterface | None = None,
         *,
+        first_contact_token: str | None = None,
         allow_unsigned: bool = True,
         rid_types_of_interest: Sequence[RIDType] | None = (KoiNetNode,),
         policy: Policy | None = None,
@@ -126,6 +128,8 @@ class NodeInterface:
         )
         if network and first_contact is not None and network.contact is None:
             network.name_first_contact(first_contact)
+        if first_contact_token and self.network.contact is not None:
+            self.network.caller.log_in(self.network.contact, first_contact_token)
         self.store = self.network.store
         self.graph = self.network.graph
         self.envelopes = self.network.envelopes

@@ -29,6 +29,7 @@ from .protocol.event import Event
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from .network.response_handler import ResponseHandler
     from .node import NodeInterface
     from .outbox import Batch
     from .protocol.wire import Opened
@@ -59,8 +60,13 @@ ACCEPTED = Reply(200, b"null")
 class Responder:
     """Handles the requests to one node. Thread-safe; invalid messages never raise an exception."""
 
-    def __init__(self, node: NodeInterface) -> None:
+    def __init__(self, node: NodeInterface, responses: ResponseHandler | None = None) -> None:
         self._node = node
+        self._given_responses = responses
+
+    @property
+    def _responses(self) -> ResponseHandler:
+        return self._given_responses or self._node.network.response_handler
 
     def broadcast(self, body: bytes, numbers: str = "") -> Reply:
         """Verify and queue the events of a broadcast; they are durable when this returns.
@@ -89,7 +95,7 @@ class Responder:
         opened = self._node.envelopes.open(body, REQUESTS[path])
         if isinstance(opened.payload, PollEvents):
             return self._poll(opened, headers)
-        pieces = self._node.network.response_handler.stream(opened.payload, opened.sender)
+        pieces = self._responses.stream(opened.payload, opened.sender)
         if opened.sender is None:
             return Reply(200, _buffered(_plain(pieces)))
         kind = path.split("/")[1] + "_payload"
@@ -98,7 +104,7 @@ class Responder:
     def _poll(self, opened: Opened[PollEvents], headers: Mapping[str, str]) -> Reply:
         who = polling_node(self._node, opened)
         batch = self._next_batch(who, opened.payload.limit, headers)
-        events = [] if batch is None else batch.events
+        events = self._responses.visible_events(batch.events if batch else [], opened.sender)
         extra = {} if batch is None else {SEQUENCE_HEADER: self._span(batch)}
         if opened.sender is None:
             plain = EventsPayload([decode(event, Event) for event in events])

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     import uvicorn
 
+    from .network.response_handler import ResponseHandler
     from .node import NodeInterface
 
     Scope = MutableMapping[str, Any]
@@ -49,13 +50,24 @@ BUSY = Reply(503, b'{"detail":"too many requests at once"}', {"retry-after": "1"
 
 
 class App:
-    """The ASGI app of one node. Slow operations run in threads, outside its event loop."""
+    """The ASGI app of one node. Slow operations run in threads, outside its event loop.
 
-    def __init__(self, node: NodeInterface, *, prefix: str = PREFIX, lifespan: bool = True) -> None:
+    `responses` replaces the node's own response handler and its `Audience`: a server that checks
+    logins can pass the requests that have one to a second app, which shows more.
+    """
+
+    def __init__(
+        self,
+        node: NodeInterface,
+        *,
+        prefix: str = PREFIX,
+        lifespan: bool = True,
+        responses: ResponseHandler | None = None,
+    ) -> None:
         self.node = node
         self._prefix = prefix
         self._lifespan = lifespan
-        self._responder = Responder(node)
+        self._responder = Responder(node, responses)
         self._readers: ThreadPoolExecutor | None = None
         self._running = 0
 

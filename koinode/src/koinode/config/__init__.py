@@ -196,6 +196,7 @@ class EnvConfig(BaseSettings):
     )
 
     priv_key_password: str | None = None
+    first_contact_token: str | None = None
 
     def __init__(self, **values: Any) -> None:
         print_errors_briefly()
@@ -325,6 +326,7 @@ class BaseNodeConfig(BaseModel):
             "event_queues_file_path": root / koi_net.event_queues_path,
             "cache_directory_path": directory,
             "first_contact": koi_net.contact,
+            "first_contact_token": getattr(self.env, "first_contact_token", None),
             "allow_unsigned": bool(koi_net.allow_unsigned),
             "rid_types_of_interest": koi_net.rid_types_of_interest,
             "successors": koi_net.successors,

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
     from ..outbox import Batch, Outbox
     from .background import Runner
+    from .response_handler import ResponseHandler
 
 logger = logging.getLogger(__name__)
 
@@ -48,6 +49,7 @@ class Delivery:
         outbox: Outbox,
         caller: Caller,
         runner: Runner,
+        responses: ResponseHandler,
         clock: Callable[[], datetime] = utc_now,
     ) -> None:
         self._clock = clock
@@ -56,6 +58,7 @@ class Delivery:
         self._outbox = outbox
         self._caller = caller
         self._runner = runner
+        self._responses = responses
         self._active: set[KoiNetNode] = set()
         self._pausing: set[KoiNetNode] = set()
         self._again: set[KoiNetNode] = set()
@@ -174,11 +177,16 @@ class Delivery:
 
     async def _send(self, target: KoiNetNode, batch: Batch) -> None:
         peer = await self._caller.peer(target, None)
+        visible = self._responses.visible_events(batch.events, target if peer.signed else None)
+        if not visible:
+            return
         if peer.signed:
-            payload = wire.events_payload(batch.events)
-            body, token = self._caller.envelopes.seal(payload, target, signature=batch.token)
+            # The signature of an earlier attempt may cover an event that is hidden by now.
+            signature = batch.token if visible == batch.events else ""
+            payload = wire.events_payload(visible)
+            body, token = self._caller.envelopes.seal(payload, target, signature=signature)
         else:
-            events = [decode(event, Event) for event in batch.events]
+            events = [decode(event, Event) for event in visible]
             body, token = wire.plain_payload(EventsPayload(events)), batch.token or uuid4().hex
         if not batch.token:
             self._outbox.attempt(target, batch.last, token)

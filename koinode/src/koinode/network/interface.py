@@ -111,12 +111,14 @@ class NetworkInterface:
         self.contact: Contact | None = None
         if first_contact is not None:
             self.name_first_contact(first_contact)
-        self.delivery = Delivery(self.outbox, self.caller, self.runner, clock)
         self.request_handler = RequestHandler(
             cache, self.graph, caller=self.caller, runner=self.runner
         )
         has_journal = isinstance(cache, Cache) and cache.store is self.store
         self.response_handler = ResponseHandler(cache, Journal(self.store) if has_journal else None)
+        self.delivery = Delivery(
+            self.outbox, self.caller, self.runner, self.response_handler, clock
+        )
         self.cursors = Cursors(self.store)
         self.undated: frozenset[RIDType] = frozenset()
         self.on_found: Callable[[list[KnowledgeObject]], None] | None = None

@@ -2,7 +2,7 @@
 
 Bundles whose contents do not match the hash in their manifest are never sent, nor are changes
 that are not committed yet. Objects that the `Audience` hides from the requesting node are
-reported as not found.
+reported as not found, and their events are left out of polls and deliveries.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ CHUNK = 1000
 
 
 class Audience(Protocol):
-    """Access control for state queries."""
+    """Access control for state queries and events."""
 
     def hidden_from(self, requester: KoiNetNode | None) -> Callable[[str], bool] | None:
         """Return a function that is True for hidden RIDs (as text); None if nothing is hidden.
@@ -44,6 +44,10 @@ class Audience(Protocol):
         `requester` is the node that signed the request, None if it is unsigned.
         """
         ...
+
+
+class _QueuedEvent(msgspec.Struct):
+    rid: str
 
 
 class ResponseHandler:
@@ -59,6 +63,17 @@ class ResponseHandler:
     def _answers(self, requester: KoiNetNode | None) -> _Answers:
         hidden = None if self.audience is None else self.audience.hidden_from(requester)
         return _Answers(self.cache, self.journal, hidden)
+
+    def visible_events(self, events: list[bytes], target: KoiNetNode | None) -> list[bytes]:
+        """Return those queued events (as JSON) that a node may see.
+
+        This is decided when they leave, because an event may wait in its queue for weeks.
+        """
+        hidden = None if self.audience is None else self.audience.hidden_from(target)
+        if hidden is None:
+            return events
+        read = msgspec.json.Decoder(_QueuedEvent).decode
+        return [event for event in events if not hidden(read(event).rid)]
 
     def fetch_rids(self, req: FetchRids, requester: KoiNetNode | None = None) -> RidsPayload:
         """Return the RIDs of the requested types, or of all types."""
