@@ -139,7 +139,12 @@ async def test_no_news_has_the_token_of_upstream(office: Office) -> None:
         settings, heads = replace(node.settings, **changes), node.features.published.heads
         config = peer_config(settings, node.index, node.stored.state, heads)
         publisher = NewsPublisher(
-            node.stored.catalog, unused, unused, cache, is_secret=config.is_secret_url
+            node.stored.catalog,
+            unused,
+            unused,
+            cache,
+            is_secret=config.is_secret_url,
+            is_private=node.index.is_private,
         )
         return repr(publisher.news("demo"))
 

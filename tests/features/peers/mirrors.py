@@ -95,7 +95,12 @@ class Mirrors(Ring):
         node = super()._make(number)
         node.network.undated = frozenset({IpnsName})
         announcer = NewsPublisher(
-            catalog, ledger, node.processor, cache, is_secret=lambda *_: False
+            catalog,
+            ledger,
+            node.processor,
+            cache,
+            is_secret=lambda *_: False,
+            is_private=lambda _: False,
         )
         self.parts[number] = Parts(catalog, ledger, pages, adopter, announcer)
         if number in {SOURCE, RELAY}:

@@ -11,19 +11,19 @@ from tests.ipfs.in_memory import MemoryRecords
 from dpip.features.peers.news.handlers import NewsHandlers
 from dpip.features.peers.news.index_heads import IndexHeads
 from dpip.features.peers.news.records import FileClaim, claim_of, file_contents, project_contents
-from dpip.features.peers.news.rids import KINDS, PypiFile, PypiProject
+from dpip.features.peers.news.rids import KINDS, PrivateRelease, PypiFile, PypiProject
 from dpip.features.peers.news.trust import Trust, TrustPolicy
 from dpip.simple.model import File, Project
-from koinode import Bundle, KnowledgeObject, NodeInterface
+from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, NodeInterface
 from koinode.processor.default_handlers import coordinator_handlers
 from koinode.protocol.api_models import FetchBundles, FetchManifests, FetchRids
+from koinode.protocol.event import Event
 from koinode.testing import Ring
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from koinode import RID
     from koinode.journal import Page
 
 HOST, OTHER = range(2)
@@ -143,3 +143,26 @@ def test_private_news_is_not_queued_for_other_nodes(ring: Pair) -> None:
     assert batch is not None
     assert b"public" in b"".join(batch.events)
     assert b"secret" not in b"".join(batch.events)
+
+
+def test_a_queued_private_event_is_not_delivered_to_a_webhook(ring: Pair) -> None:
+    """It was queued while the name was public, or while the subscriber still polled."""
+    host, other = ring[HOST], ring[OTHER]
+    later = PypiProject("later")
+    for rid in (SECRET, later):
+        bundle = Bundle.generate(rid, {"name": rid.name})
+        host.network.push_event_to(Event.from_bundle(EventType.NEW, bundle), other.identity.rid)
+    ring.settle()
+    assert other.cache.exists(later)
+    assert not other.cache.exists(SECRET)
+
+
+def test_a_trusted_node_cannot_announce_a_private_release(ring: Pair) -> None:
+    forged, foreign = PrivateRelease("secret/9.0"), RID.from_string("orn:example.note:1")
+    for rid in (forged, foreign):
+        event = Event.from_bundle(EventType.NEW, Bundle.generate(rid, {}))
+        sender = ring[HOST].identity.rid
+        ring[OTHER].processor.handle(event=event, source=KnowledgeSource.External, sender=sender)
+    ring.settle()
+    assert ring[OTHER].cache.exists(foreign)
+    assert not ring[OTHER].cache.exists(forged)

@@ -43,7 +43,10 @@ def test_a_trusted_peer_gets_no_news_and_no_file_of_a_private_package(tmp_path: 
             assert filenames(a.url, "demo")
             # News is published in order.
             until(lambda: spoken_of(b.home, "pypi.project:demo"))
-            assert spoken_of(a.home, "acme") == spoken_of(b.home, "acme") == []
+            assert spoken_of(b.home, "acme") == []
+            # It is stored for readers, and waits in no queue.
+            tables = {row.partition(":")[0] for row in spoken_of(a.home, "acme")}
+            assert tables == {"bundle", "journal"}
             with pytest.raises(urllib.error.HTTPError, match="404") as refused:
                 fetch(f"{a.url}/files/{private.sha256}/{private.filename}")
             refused.value.close()

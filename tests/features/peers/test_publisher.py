@@ -43,6 +43,10 @@ def database(tmp_path: Path) -> Iterator[PeerDatabase]:
     database.close()
 
 
+def never(*_: str) -> bool:
+    return False
+
+
 def change(catalog: Catalog, *names: str) -> None:
     for name in names:
         catalog.put_page(PageRecord(name, 1.0), Project(name)).result()
@@ -53,7 +57,7 @@ def telling(
 ) -> tuple[NewsPublisher, Heard]:
     heard = Heard()
     cache = Cache(tmp_path / "cache")
-    made = NewsPublisher(catalog, database, heard, cache, is_secret=lambda *_: False)  # type: ignore[arg-type]
+    made = NewsPublisher(catalog, database, heard, cache, is_secret=never, is_private=never)  # type: ignore[arg-type]
     return made, heard
 
 
@@ -121,6 +125,6 @@ def test_404_of_upstream_removes_a_published_project(
     if was_published:
         cache.write(Bundle.generate(PypiProject("acme"), {}))
     catalog.put_absence(PageRecord("acme", 1.0, absent=True)).result()
-    made = NewsPublisher(catalog, database, Heard(), cache, is_secret=lambda *_: False)  # type: ignore[arg-type]
+    made = NewsPublisher(catalog, database, Heard(), cache, is_secret=never, is_private=never)  # type: ignore[arg-type]
     news = made.news("acme")
     assert bool(news) is was_published

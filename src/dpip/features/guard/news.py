@@ -2,6 +2,8 @@
 
 A verdict carries the signature of its issuer, so any peer may pass it on, and none can forge it.
 Lifting a block is a later verdict and never a deletion: replaying an old one changes nothing.
+
+A verdict about a private package is `…/private/<subject>`, and only for readers with a token.
 """
 
 from __future__ import annotations
@@ -84,7 +86,7 @@ def verify(rid: RID, contents: Mapping[str, Any]) -> Ruling | None:
 
 
 class VerdictNews:
-    """Publishes the owner's blocks of public packages; applies those `TrustPolicy` admits."""
+    """Publishes the owner's blocks; applies those `TrustPolicy` admits."""
 
     def __init__(self, policy: GuardPolicy, is_private: Callable[[Subject], bool]) -> None:
         self._policy = policy
@@ -118,11 +120,18 @@ class VerdictNews:
             ruling = replace(own, by="", issuer=str(node.identity.rid))
             # A route may have changed since the block that this ruling lifts.
             lifts = own.action is Action.UNBLOCK and node.cache.exists(rid_of(ruling))
-            is_due = lifts or not self._is_private(own.subject)
-            if is_due and node.identity.signs and _is_news(ruling, node.cache):
+            if not lifts and self._is_private(own.subject):
+                node.processor.accept([KnowledgeObject.from_bundle(_private_verdict(ruling))])
+            elif node.identity.signs and _is_news(ruling, node.cache):
                 bundle = Bundle.generate(rid_of(ruling), sign(ruling, node.identity.key))
                 node.processor.accept([KnowledgeObject.from_bundle(bundle)])
             self._published.add(own)
+
+
+def _private_verdict(ruling: Ruling) -> Bundle:
+    """Return it unsigned, so that no reader can pass it off as a block of a public package."""
+    rid = PypiVerdict(key_hash(ruling.issuer), ruling.subject.key, is_private=True)
+    return Bundle.generate(rid, {"ruling": msgspec.json.encode(ruling).decode()})
 
 
 def _is_news(ruling: Ruling, cache: BundleCache) -> bool:

@@ -16,16 +16,17 @@ from dpip.features.peers.news.handlers import NewsHandlers
 from dpip.features.peers.news.importer import NewsImporter
 from dpip.features.peers.news.publisher import IDLE_INTERVAL, NewsPublisher
 from dpip.features.peers.news.quota import UnlistedNodeQuota
-from dpip.features.peers.news.rids import KINDS, IpnsName, PypiVerdict
+from dpip.features.peers.news.rids import KINDS, IpnsName, PrivateRelease, PypiVerdict
 from dpip.features.peers.news.trust import TrustPolicy, TrustTerms, load_terms, save_terms
 from dpip.features.peers.operations import PeerCommands, contact_url
 from dpip.features.peers.recovery import recover_identity, recover_news, recover_state
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.network.contact import Contact, introduce
+from koinode.network.response_handler import ResponseHandler
 from koinode.processor.default_handlers import coordinator_handlers
 from koinode.protocol.consts import PREFIX
 from koinode.protocol.node import NodeProfile, NodeProvides, NodeType
-from koinode.server import app
+from koinode.server import App
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
     from dpip.features.peers.news.trust import BlockedNodes, Trust
     from dpip.store.catalog.catalog import Catalog
     from koinode import KnowledgeHandler
-    from koinode.server import App
     from koinode.signing import PrivateKey
 
     Work = Callable[[], Awaitable[object]]
@@ -115,7 +115,12 @@ class _KoiResponse(Response):
 
 
 class KoiNode:
-    """The KOI-net node: its answers to other nodes, and background tasks."""
+    """The KOI-net node: its answers to other nodes, and background tasks.
+
+    Private news is stored like any other, and `Trust.is_hidden` keeps it from every answer and
+    delivery. Only a request for which `has_token` is true goes to an app that hides nothing.
+    Nothing is remembered about who had a token, so one that is revoked or expired ends at once.
+    """
 
     def __init__(
         self,
@@ -126,8 +131,10 @@ class KoiNode:
         catalog: Catalog,
         pages: PageCache,
         verdicts: KnowledgeHandler,
+        has_token: Callable[[Request], bool],
         timeouts: Timeouts,
     ) -> None:
+        self._has_token = has_token
         self._timeouts = timeouts
         self._verdicts = verdicts
         self._config = config
@@ -136,6 +143,7 @@ class KoiNode:
         self._catalog = catalog
         self._pages = pages
         self._app: App | None = None
+        self._app_for_readers: App | None = None
         self._connection = connection
         self._untrusted: Mapping[str, KoiNetNode] = {}
 
@@ -171,12 +179,13 @@ class KoiNode:
             return {}
         return {f"peers: {name}": text for name, text in self.node.problems.items()}
 
-    async def answer(self, _request: Request) -> Response:
+    async def answer(self, request: Request) -> Response:
         """Answer a request below `/koi-net`. Raises NodeStarting."""
-        if self._app is None:
+        application = self._app_for_readers if self._has_token(request) else self._app
+        if application is None:
             raise NodeStarting("the node is starting")
         self._contacted.set()
-        return _KoiResponse(self._app)
+        return _KoiResponse(application)
 
     @contextlib.asynccontextmanager
     async def join(self, url: str) -> AsyncIterator[Mapping[str, Work]]:
@@ -198,7 +207,9 @@ class KoiNode:
             raise
         self._connection.node, self._connection.cache = node, cast("Cache", node.cache)
         self._untrusted = importer.untrusted
-        self._app = app(node, lifespan=False)
+        self._app = App(node, lifespan=False)
+        everything = ResponseHandler(node.cache, node.network.response_handler.journal)
+        self._app_for_readers = App(node, lifespan=False, responses=everything)
         self._joined.set()
         try:
             yield {
@@ -281,6 +292,7 @@ class KoiNode:
             node.processor,
             cache,
             is_secret=self._config.is_secret_url,
+            is_private=self._config.trust.index.is_private,
         )
         return node, importer, publisher
 
@@ -323,8 +335,9 @@ class KoiNode:
         save_terms(self._database, terms)
 
     def _stop(self) -> None:
-        if self._app is not None:
-            self._app.close()
+        for application in (self._app, self._app_for_readers):
+            if application is not None:
+                application.close()
         if self.node is not None:
             _close(self.node)
 
@@ -336,7 +349,7 @@ def _close(node: NodeInterface) -> None:
 
 def node_profile(base_url: str) -> NodeProfile:
     """Return the KOI-net profile of a dpip node."""
-    kinds = [KoiNetNode, KoiNetEdge, *KINDS]
+    kinds = [KoiNetNode, KoiNetEdge, *KINDS, PrivateRelease]
     return NodeProfile(
         base_url=base_url,
         node_type=NodeType.FULL,

@@ -101,6 +101,7 @@ class PeersService(Service, Explainer):
             catalog=stored.catalog,
             pages=core.pages.upstream,
             verdicts=verdicts,
+            has_token=core.access.readers.has_valid_token,
             timeouts=settings.timeouts,
         )
         self.routes = [

@@ -6,7 +6,14 @@ import logging
 from typing import TYPE_CHECKING
 
 from dpip.features.peers.news.records import BadClaim, read_file, read_project
-from dpip.features.peers.news.rids import KINDS, IpnsName, PypiFile, PypiProject, project_of
+from dpip.features.peers.news.rids import (
+    KINDS,
+    IpnsName,
+    PrivateRelease,
+    PypiFile,
+    PypiProject,
+    project_of,
+)
 from dpip.features.peers.news.trust import Verdict
 from dpip.ipfs.errors import IpfsError
 from koinode import (
@@ -20,6 +27,7 @@ from koinode import (
     KoiNetNode,
 )
 from koinode.protocol.edge import EdgeStatus
+from koinode.protocol.node import NodeType
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -64,7 +72,9 @@ class NewsHandlers:
             KnowledgeHandler(self.filter_untrusted, HandlerType.RID, KINDS, external),
             KnowledgeHandler(self.validate, HandlerType.Bundle, KINDS, external),
             KnowledgeHandler(
-                self.limit_recipients, HandlerType.Network, [*KINDS, KoiNetNode, KoiNetEdge]
+                self.limit_recipients,
+                HandlerType.Network,
+                [*KINDS, PrivateRelease, KoiNetNode, KoiNetEdge],
             ),
             KnowledgeHandler(self.keep_block_local, HandlerType.Network, [KoiNetNode], internal),
             KnowledgeHandler(self.store_news, HandlerType.Final, KINDS, external),
@@ -138,7 +148,10 @@ class NewsHandlers:
             and edge.status == EdgeStatus.APPROVED
             and edge.target == processor.identity.rid
         ):
-            processor.network.catch_up(edge.source, edge.rid_types)
+            provider = processor.network.graph.get_node_profile(edge.source)
+            # A partial node, such as a bot, has no server that could be asked.
+            if provider is None or provider.node_type == NodeType.FULL:
+                processor.network.catch_up(edge.source, edge.rid_types)
         return None
 
     def keep_block_local(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:
@@ -152,6 +165,8 @@ class NewsHandlers:
         is_hidden, graph = self._trust.is_hidden(str(kobj.rid)), processor.network.graph
         for node in list(kobj.network_targets):
             has_it = kobj.sender is not None and graph.delivers(kobj.sender, node, type(kobj.rid))
-            if is_hidden or has_it:
+            # Only a poll can have a token, and that is checked when the poll comes.
+            has_no_token = processor.network.delivery.is_webhook(node)
+            if (is_hidden and has_no_token) or has_it:
                 kobj.network_targets.discard(node)
         return kobj

@@ -21,11 +21,11 @@ from msgspec import structs
 
 from dpip.base.http.urls import without_credentials
 from dpip.features.peers.news import records
-from dpip.features.peers.news.records import is_newer, news_of, removal_news
-from dpip.features.peers.news.rids import PypiProject
+from dpip.features.peers.news.records import is_newer, news_of, private_news, removal_news
+from dpip.features.peers.news.rids import PrivateRelease, PypiProject
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.codecs import decode_json_page
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of, uploads_of
 from dpip.store.catalog.senders import PEER_SENDER
 
 if TYPE_CHECKING:
@@ -49,9 +49,10 @@ BACKLOG_BATCH = 10
 
 
 class NewsPublisher:
-    """Publishes the changes of a catalog, except those of private and routed projects.
+    """Publishes the changes of a catalog, except those of projects from other indexes.
 
     `is_secret` takes the URL of a file and the `origin` of its page, and withholds the project.
+    `is_private` takes the name of a project.
     """
 
     def __init__(
@@ -62,7 +63,9 @@ class NewsPublisher:
         cache: Cache,
         *,
         is_secret: Callable[[str, str], bool],
+        is_private: Callable[[str], bool],
     ) -> None:
+        self._is_private = is_private
         self._is_secret = is_secret
         self._catalog = catalog
         self._database = database
@@ -127,6 +130,8 @@ class NewsPublisher:
     def news(self, name: str) -> list[KnowledgeObject]:
         """Return the news of a project from its current page."""
         record = self._catalog.page_record(name)
+        if record is not None and record.source == PRIVATE:
+            return self._upload_news(project_of(name))
         if record is None or record.source != DEFAULT_SOURCE:
             return []
         page = None if record.absent else self._catalog.page(name)
@@ -138,6 +143,16 @@ class NewsPublisher:
             return []
         self._database.set_sender(name, "")
         return self._page_news(record, page)
+
+    def _upload_news(self, name: str) -> list[KnowledgeObject]:
+        # When a project is extended, its uploads move to another page. They are not new by that.
+        page_name = name if self._is_private(name) else uploads_of(name)
+        record = self._catalog.page_record(page_name)
+        if record is None or record.source != PRIVATE:
+            return []
+        page = None if record.absent else self._catalog.project(page_name)
+        known = records.file_rids(self._cache, name, PrivateRelease)
+        return private_news(name, page.files if page else (), known)
 
     def _is_known(self, record: PageRecord, page: RenderedPage) -> bool:
         """Return whether a peer has published the same page, or the network has a newer one."""

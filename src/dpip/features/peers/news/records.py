@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from packaging.utils import canonicalize_version
 
 from dpip.base.errors import DpipError
-from dpip.features.peers.news.rids import PypiFile, PypiProject
+from dpip.features.peers.news.rids import PrivateRelease, PypiFile, PypiProject
 from dpip.simple.codecs import decode_file, encode_file
-from dpip.simple.model import File, Namespace, Project
+from dpip.simple.model import File, Namespace, Project, version_in
 from koinode import RID, Bundle, EventType, KnowledgeObject
 from koinode.cache import Tombstones
 
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from dpip.store.catalog.records import PageRecord
-    from koinode import Cache
+    from koinode import Cache, RIDType
 
 
 class BadClaim(DpipError):
@@ -171,9 +172,9 @@ def is_newer(claim: ProjectClaim, at: datetime, record: PageRecord | None) -> bo
 _FILES = "SELECT {} FROM bundle WHERE type=? AND rid>=? AND rid<? ORDER BY rid"
 
 
-def file_rids(cache: Cache, name: str) -> list[RID]:
-    """Return the RIDs of a project's files."""
-    rows = cache.store.rows(_FILES.format("rid"), _file_range(name))
+def file_rids(cache: Cache, name: str, kind: RIDType = PypiFile) -> list[RID]:
+    """Return the RIDs of a project's files, or of another type whose RIDs are `<name>/…`."""
+    rows = cache.store.rows(_FILES.format("rid"), _file_range(name, kind))
     return [RID.from_string(rid) for (rid,) in rows]
 
 
@@ -213,10 +214,10 @@ def forgotten_at(cache: Cache, name: str) -> float | None:
     return None if is_arriving else stamp.timestamp()
 
 
-def _file_range(name: str) -> tuple[str, str, str]:
+def _file_range(name: str, kind: RIDType = PypiFile) -> tuple[str, str, str]:
     # "0" is the character after "/".
-    stem = f"{PypiFile.text}:{name}"
-    return PypiFile.text, f"{stem}/", f"{stem}0"
+    stem = f"{kind.text}:{name}"
+    return kind.text, f"{stem}/", f"{stem}0"
 
 
 # News is the difference between the published records of a project and its page in the catalog. So
@@ -251,6 +252,23 @@ def news_of(
     contents_of_project = project_contents(claim_of(project, page))
     bundle = Bundle.generate(PypiProject(project.name), contents_of_project, now=at)
     return [*found, KnowledgeObject.from_bundle(bundle)]
+
+
+def private_news(name: str, files: Iterable[File], known: Iterable[RID]) -> list[KnowledgeObject]:
+    """Return the news of a project's uploads: one object for each release, then deleted ones.
+
+    `known` are the RIDs of the releases published before.
+    """
+    releases: dict[RID, dict[str, Any]] = {}
+    for file in files:
+        # A wheel and an sdist may spell the same version differently.
+        version = canonicalize_version(version_in(file.filename) or "", strip_trailing_zero=False)
+        rid = PrivateRelease(f"{name}/{version}")
+        release = releases.setdefault(rid, {"name": name, "version": version, "files": []})
+        facts = {"filename": file.filename, "sha256": file.sha256, "yanked": file.yanked}
+        release["files"].append(facts)
+    found = [KnowledgeObject.from_bundle(Bundle.generate(*each)) for each in releases.items()]
+    return found + [_deletion(rid) for rid in known if rid not in releases]
 
 
 def removal_news(name: str, known: Iterable[RID]) -> list[KnowledgeObject]:

@@ -50,6 +50,16 @@ class PypiFile(ORN):
         return cls(name, filename)
 
 
+class PrivateRelease(ORN):
+    """An uploaded release: `orn:pypi.private:<normalized name>/<version>`.
+
+    It has a type of its own, so that it stays hidden whatever becomes of its name. Only readers
+    see it, and no dpip node takes it from another.
+    """
+
+    namespace: ClassVar[str | None] = "pypi.private"
+
+
 class IpnsName(ORN):
     """The head of a published index: `orn:ipns.name:<k51…>`."""
 
@@ -68,8 +78,8 @@ class IpnsName(ORN):
 class PypiVerdict(ORN):
     """A block, or its end: `orn:pypi.verdict:<key hash>/<public or private>/<subject>`.
 
-    Only older nodes issue private ones, about their own projects. These are read, because they may
-    be stored or sent, but they are neither applied nor passed on.
+    Private ones are about the issuer's own projects, and only its readers see them. Another dpip
+    node neither applies them nor passes them on.
     """
 
     namespace: ClassVar[str | None] = "pypi.verdict"

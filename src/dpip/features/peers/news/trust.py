@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
-from dpip.features.peers.news.rids import IpnsName, PypiFile, PypiProject, PypiVerdict, project_of
+from dpip.features.peers.news.rids import (
+    IpnsName,
+    PrivateRelease,
+    PypiFile,
+    PypiProject,
+    PypiVerdict,
+    project_of,
+)
 from koinode import EventType, KoiNetNode
 from koinode.processor.knowledge_object import KnowledgeObject, KnowledgeSource
 from koinode.processor.policy import Facts, SourcePolicy
@@ -109,7 +116,9 @@ class Trust:
         return key_hash in self.nodes and KoiNetNode("peer", key_hash) not in self.blocked
 
     def is_hidden(self, rid: str) -> bool:
-        """Return whether the news with a RID, as text, is kept from peers."""
+        """Return whether the news with a RID, as text, is only for readers with a token."""
+        if rid.startswith(f"{PrivateRelease.text}:"):
+            return True
         if not rid.startswith((f"{PypiProject.text}:", f"{PypiFile.text}:")):
             return rid.startswith(f"{PypiVerdict.text}:") and "/private/" in rid
         name = rid.split(":", 2)[2].partition("/")[0]
@@ -142,6 +151,9 @@ class TrustPolicy:
         if kobj.source == KnowledgeSource.Internal:
             return True
         if kobj.sender in self.trust.blocked or kobj.rid in self.trust.blocked:
+            return False
+        if isinstance(kobj.rid, PrivateRelease):
+            # Even from a trusted node: our readers would take it for an upload to this one.
             return False
         if isinstance(kobj.rid, IpnsName | PypiVerdict):
             wanted = self.trust.judge(kobj.rid, kobj.sender) is Verdict.CLAIM

@@ -1,0 +1,270 @@
+"""The event API of a node: the bot of `docs/how-to/events.md`, and who learns private names."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING
+
+import pytest
+from interop.peers import require
+from tests.features.peers.processes import filenames, rid
+from tests.node.nodes import AnyNode, dpip, node
+from tests.programs import ROOT
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
+
+from dpip.features.peers.news.rids import PrivateRelease, PypiVerdict
+from dpip.features.peers.status import KoiState
+from dpip.store.databases import Databases
+from koinode import RID, KnowledgeSource, NodeInterface
+from koinode.errors import UnusableAnswer
+from koinode.journal import NO_CURSOR, JournalRid, Page
+from koinode.protocol.api_models import FetchBundles, FetchManifests, FetchRids
+from koinode.protocol.edge import EdgeStatus
+from koinode.protocol.node import NodeProfile, NodeType
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+pytestmark = pytest.mark.process
+
+GUIDE = (ROOT / "docs" / "how-to" / "events.md").read_text("utf-8")
+(PROGRAM,) = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as index:
+        yield index
+
+
+@pytest.fixture
+def office(tmp_path: Path, index: FixtureIndex) -> Iterator[AnyNode]:
+    with node(tmp_path / "office", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running:
+        yield running
+
+
+def command(office: AnyNode, *words: str) -> str:
+    done = dpip(*words, DPIP_HOME=str(office.home))
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
+def new_token(office: AnyNode) -> str:
+    return command(office, "private", "token", "add", "bot", "--read-only")
+
+
+def upload(office: AnyNode, name: str, version: str) -> None:
+    archive, folder = wheel(name, version), office.home.parent / f"{name}-{version}"
+    folder.mkdir()
+    (folder / archive.filename).write_bytes(archive.content)
+    command(office, "private", "import", str(folder))
+
+
+def stored(office: AnyNode) -> set[str]:
+    return set(KoiState(office.home / "koi").rids())
+
+
+def wait_for_queues(office: AnyNode) -> None:
+    """Wait until all earlier events are in the subscribers' queues; they are handled in order."""
+    marker = f"marker-{len(stored(office))}"
+    command(office, "block", marker, "--why", "bad")
+    until(lambda: any(each.endswith(marker) for each in stored(office)))
+
+
+@contextmanager
+def bot(office: AnyNode, python: str, program: str, **environ: str) -> Iterator[Callable[[], str]]:
+    """Run a program as the guide says; yield a function that returns its output so far."""
+    folder = office.home.parent / "bot"
+    folder.mkdir()
+    (folder / "bot.py").write_text(program, "utf-8")
+    (folder / "config.yaml").write_text("poller: {polling_interval: 1}", "utf-8")
+    # Not the URL in the node's profile, which has 127.0.0.1.
+    url = office.url.replace("127.0.0.1", "localhost")
+    environ |= {"NODE_RID": rid(office.url), "NODE_URL": f"{url}/koi-net"}
+    with (
+        (folder / "output").open("w") as output,
+        subprocess.Popen(
+            [python, "-u", "bot.py"],
+            cwd=folder,
+            env=os.environ | environ,
+            stdout=output,
+            stderr=output,
+        ) as process,
+    ):
+
+        def printed() -> str:
+            text = (folder / "output").read_text("utf-8")
+            assert process.poll() is None, text
+            return text
+
+        try:
+            yield printed
+        finally:
+            process.kill()
+
+
+def cause_public_events(office: AnyNode, index: FixtureIndex, printed: Callable[[], str]) -> None:
+    """Cause one public event of each kind, and wait until the bot has printed them."""
+
+    def is_subscribed() -> bool:
+        printed()  # fails if the bot has ended
+        return any(each["we_tell"] == "approved" for each in KoiState(office.home / "koi").peers())
+
+    until(is_subscribed)
+    index.add("flask", wheel("flask", "3.1.0"))
+    assert filenames(office.url, "flask")
+    until(lambda: "orn:pypi.project:flask" in stored(office))
+    command(office, "block", "lamp==2.0", "--why", "steals tokens")
+    until(lambda: "block: lamp==2 steals tokens\n" in printed())
+    index.add("flask", wheel("flask", "3.2.0"))
+    assert filenames(office.url, "flask")
+    until(lambda: "new release: flask 3.2.0\n" in printed())
+    assert "new release: flask 3.1.0" not in printed()
+    command(office, "index", "publish")
+    until(lambda: re.search(r"new head: k51\w+ /ipfs/baf", printed()))
+
+
+def test_the_bot_of_the_guide_prints_all_events(office: AnyNode, index: FixtureIndex) -> None:
+    upload(office, "acme-tool", "0.9")
+    with bot(office, sys.executable, PROGRAM, FIRST_CONTACT_TOKEN=new_token(office)) as printed:
+        cause_public_events(office, index, printed)
+        upload(office, "acme-tool", "1.0")
+        command(office, "block", "acme-tool==0.9", "--why", "leaks")
+        until(lambda: "block: acme-tool==0.9 leaks\n" in printed())
+        until(lambda: printed().count("private release:") == 2)
+        assert sorted(re.findall("private release: (.*)", printed())) == [
+            "acme-tool 0.9",
+            "acme-tool 1.0",
+        ]
+
+
+def test_with_koi_net_the_bot_prints_public_events(office: AnyNode, index: FixtureIndex) -> None:
+    python = str(require("koi-net", "koi-net-2.1.2/bin/python"))
+    upload(office, "acme-tool", "1.0")
+    command(office, "block", "acme-tool", "--why", "bad")
+    program = PROGRAM.replace("koinode", "koi_net")
+    with bot(office, python, program, PRIV_KEY_PASSWORD="secret") as printed:
+        cause_public_events(office, index, printed)
+        assert "acme" not in printed()
+
+
+@contextmanager
+def subscriber(office: AnyNode, name: str, token: str = "") -> Iterator[NodeInterface]:
+    """Yield a partial node whose subscription to private releases and blocks is approved."""
+    folder = office.home.parent / name
+    folder.mkdir()
+    made = NodeInterface(
+        name,
+        NodeProfile(node_type=NodeType.PARTIAL),
+        folder / "identity.json",
+        folder / "queues.json",
+        folder / "cache",
+        first_contact=f"{rid(office.url)}@{office.url}/koi-net",
+        first_contact_token=token,
+        rid_types_of_interest=[PrivateRelease, PypiVerdict],
+    )
+
+    def is_approved() -> bool:
+        for event in made.network.poll_neighbors():
+            made.processor.handle(event=event, source=KnowledgeSource.External)
+        made.processor.flush_kobj_queue()
+        return bool(made.graph.get_neighbors("in", EdgeStatus.APPROVED))
+
+    with closing(made):
+        made.start()
+        until(is_approved)
+        yield made
+
+
+def answers(asker: NodeInterface, office: AnyNode, guessed: list[RID]) -> list[str]:
+    """Return what a poll, the lists, requests by RID and the journal show, each as text."""
+    ask, host = asker.network.request_handler, asker.graph.get_neighbors("in")[0]
+    assert str(host) == rid(office.url)
+    (start,) = ask.fetch_bundles(host, req=FetchBundles([JournalRid(NO_CURSOR)])).bundles
+    journal = JournalRid(Page.read(start.contents).first_cursor)
+    found = (
+        asker.network.poll_neighbors(),
+        ask.fetch_rids(host, req=FetchRids()).rids,
+        ask.fetch_manifests(host, req=FetchManifests()).manifests,
+        ask.fetch_manifests(host, req=FetchManifests(rids=guessed)).manifests,
+        ask.fetch_bundles(host, req=FetchBundles(guessed)).bundles,
+        ask.fetch_bundles(host, req=FetchBundles([journal])).bundles,
+    )
+    return [repr(each) for each in found]
+
+
+@pytest.mark.parametrize("end", ["revoked", "expired"])
+def test_private_news_needs_a_token_in_each_request(office: AnyNode, end: str) -> None:
+    # Both are on loopback, which `private_readers` has by default.
+    with (
+        subscriber(office, "reader", new_token(office)) as reader,
+        subscriber(office, "stranger") as stranger,
+    ):
+
+        def announce(version: str) -> list[RID]:
+            """Cause private events, then a public one; return their RIDs once they are queued."""
+            upload(office, "acme-tool", version)
+            until(lambda: f"orn:pypi.private:acme-tool/{version}" in stored(office))
+            command(office, "block", f"acme-tool=={version}", "--why", "bad")
+            command(office, "block", f"lamp=={version}", "--why", "bad")
+            wait_for_queues(office)
+            return [RID.from_string(each) for each in stored(office)]
+
+        guessed = announce("1.1")
+        for answer in answers(reader, office, guessed):
+            assert "acme-tool/1.1" in answer
+            assert "private/acme-tool==1.1" in answer
+        for answer in answers(stranger, office, guessed):
+            assert "lamp==1.1" in answer
+            assert "acme" not in answer
+
+        guessed = announce("1.2")
+        if end == "revoked":
+            command(office, "private", "token", "remove", "bot")
+        else:
+            with Databases(office.home) as databases:
+                databases.state.write("UPDATE tokens SET expires='2000-01-01T00:00:00Z'")
+        assert reader.network.poll_neighbors() == []
+        with pytest.raises(UnusableAnswer, match="401"):
+            answers(reader, office, guessed)
+        # Nor do the events that are waiting for it come if it leaves the token out.
+        reader.network.caller._login = None
+        for answer in answers(reader, office, guessed):
+            assert "lamp==1.2" in answer
+            assert "acme" not in answer
+
+
+def test_a_release_is_new_once_and_forgotten_when_deleted(office: AnyNode) -> None:
+    with subscriber(office, "reader", new_token(office)) as reader:
+        upload(office, "acme-tool", "1.0")
+        until(lambda: "orn:pypi.private:acme-tool/1.0" in stored(office))
+        command(office, "private", "extend", "acme-tool")
+        upload(office, "acme-tool", "1.0+patch")
+        until(lambda: "orn:pypi.private:acme-tool/1.0+patch" in stored(office))
+        command(office, "private", "give-back", "acme-tool", "--delete")
+        until(lambda: not any("acme" in each for each in stored(office)))
+        wait_for_queues(office)
+        events = [each for each in reader.network.poll_neighbors() if "acme" in str(each.rid)]
+        assert [f"{each.event_type} {each.rid.reference}" for each in events] == [
+            "NEW acme-tool/1.0",
+            "NEW acme-tool/1.0+patch",
+            "FORGET acme-tool/1.0",
+            "FORGET acme-tool/1.0+patch",
+        ]
+
+
+def test_the_token_is_sent_to_the_first_contact_alone(office: AnyNode, tmp_path: Path) -> None:
+    with (
+        node(tmp_path / "other", "--offline") as other,
+        subscriber(office, "reader", new_token(office)) as reader,
+    ):
+        rid(other.url)
+        # That node would answer 401 to a token that it does not know.
+        found = reader.network.request_handler.fetch_rids(url=f"{other.url}/koi-net")
+        assert rid(other.url) in map(str, found.rids)
