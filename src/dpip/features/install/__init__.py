@@ -9,6 +9,7 @@ it is not, it raises `LeftToPip`, which it can do until the last step (decision 
     environment.py   what the user's Python and its pip are like, as `probe.py` reports it
     fast_way.py      dpip's way, step by step
     with_pip.py      pip's way, with bytecode from all cores
+    workers.py       the processes that unpack and compile for both; they run `worker.py`
 
 The search for pip's choice of files is in the resolver (`resolver/search/like_pip.py`), and so is
 the installer of wheels (`resolver/bootstrap/wheel_install.py`).

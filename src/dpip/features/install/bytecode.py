@@ -15,53 +15,23 @@ from __future__ import annotations
 
 import contextlib
 import csv
-import marshal
 import os
 import re
 import shutil
 import struct
-import subprocess
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Self, TypeVar
-
-from dpip.base.safe_path import with_safe_path
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Iterator, Mapping
     from pathlib import Path
 
     from dpip.features.install.environment import PythonFacts
+    from dpip.features.install.workers import Workers
     from dpip.store.bytecode import BytecodeStore
 
-Item = TypeVar("Item")
 RECORD, LEGACY_RECORD = "*.dist-info/RECORD", "*.egg-info/installed-files.txt"
-MAX_WORKERS = 32
 BYTES_PER_TASK = 2**17
 """Source code that takes longer to compile than a worker to start."""
-_WORKER = """
-import gc, importlib.util, marshal, sys, warnings
-warnings.simplefilter("ignore")
-gc.disable()
-
-def compiled(path, name):
-    with open(path, "rb") as file:
-        source = file.read()
-    try:
-        code = compile(source, name, "exec", dont_inherit=True)
-    except MemoryError:
-        raise
-    except Exception:
-        return b""
-    header = importlib.util.MAGIC_NUMBER + b"\\3\\0\\0\\0" + importlib.util.source_hash(source)
-    return header + marshal.dumps(code)
-
-while sys.stdin.buffer.peek():
-    name, paths = marshal.load(sys.stdin.buffer)
-    marshal.dump([compiled(path, name) for path in paths], sys.stdout.buffer, 2)
-    sys.stdout.buffer.flush()
-"""
-"""Answers a list of paths with their bytecode, which is empty for a source with an error."""
 
 
 class InstalledFiles:
@@ -130,38 +100,20 @@ class InstalledFiles:
 
 
 class Compiler:
-    """Compiles for one Python, in processes that end with its `with` block."""
+    """Compiles for one Python, whose processes the `workers` are. Any thread may use it."""
 
     def __init__(
-        self, python: PythonFacts, environ: Mapping[str, str], store: BytecodeStore | None = None
+        self,
+        workers: Workers,
+        python: PythonFacts,
+        environ: Mapping[str, str],
+        store: BytecodeStore | None = None,
     ) -> None:
         assert python.compiler is not None
+        self._workers = workers
         self._facts = python.compiler
         self._environ = environ
         self._store = store
-        # Without -S, Python would run the .pth files that were just installed.
-        self._command = [python.executable, "-S", *with_safe_path("", "-c", _WORKER)[1:]]
-        cores = min(_cores(), MAX_WORKERS)
-        self._tasks = ThreadPoolExecutor(cores)
-        """Each of its threads has one worker."""
-        self._of_thread: dict[int, subprocess.Popen[bytes]] = {}
-        self._callers = ThreadPoolExecutor(cores + 1)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Drop the work that has not begun, and wait until nothing is written any more."""
-        self._callers.shutdown(wait=False, cancel_futures=True)
-        self._tasks.shutdown(cancel_futures=True)
-        self._callers.shutdown()
-        for worker in self._of_thread.values():
-            with contextlib.suppress(OSError), worker:
-                worker.kill()
-
-    def for_each(self, items: Iterable[Item], call: Callable[[Item], object]) -> None:
-        """Call a function that uses `compile`, in enough threads to keep all workers busy."""
-        list(self._callers.map(call, items))
 
     def compile(self, files: InstalledFiles, wheel: str = "") -> None:
         """Write the bytecode of a distribution, and add it to its list of files. Raises OSError.
@@ -176,10 +128,11 @@ class Compiler:
         store = self._store if wheel else None
         compiled = store.get(wheel, self._facts.identity) if store else {}
         missing = {name: status.st_size for name, status in sources.items() if name not in compiled}
-        tasks = [
-            (names, self._tasks.submit(self._ask_worker, placeholder, [*map(files.path, names)]))
-            for names in _in_portions(missing)
-        ]
+        tasks = []
+        for names in _in_portions(missing):
+            paths = [files.path(name) for name in names]
+            task = self._workers.submit("compile_sources", paths=paths, name=placeholder)
+            tasks.append((names, task))
         for names, task in tasks:
             compiled.update(zip(names, task.result(), strict=True))
         # The first line of a script names its environment, so its hash is no good elsewhere.
@@ -214,23 +167,6 @@ class Compiler:
             target = f"{folder}/{filename.removesuffix('.py')}{self._facts.suffix}"
             _write_whole(files.path(target), code)
             files.add(target)
-
-    def _ask_worker(self, placeholder: str, paths: list[str]) -> list[bytes]:
-        if (worker := self._of_thread.get(threading.get_ident())) is None:
-            worker = self._of_thread[threading.get_ident()] = subprocess.Popen(
-                self._command, env=self._environ,
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-            )  # fmt: skip
-        assert worker.stdin is not None
-        assert worker.stdout is not None
-        try:
-            # Every Python reads version 2 of the format.
-            marshal.dump((placeholder, paths), worker.stdin, 2)
-            worker.stdin.flush()
-            found: list[bytes] = marshal.load(worker.stdout)
-        except (EOFError, BrokenPipeError):
-            raise ChildProcessError("Python has failed") from None
-        return found
 
 
 def _in_portions(sizes: Mapping[str, int]) -> Iterator[list[str]]:
@@ -274,8 +210,3 @@ def _write_whole(path: str, data: bytes) -> None:
         with contextlib.suppress(OSError):
             os.unlink(path)
         raise
-
-
-def _cores() -> int:
-    affinity = getattr(os, "sched_getaffinity", None)
-    return len(affinity(0)) if affinity else os.cpu_count() or 1

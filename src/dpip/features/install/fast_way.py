@@ -4,7 +4,7 @@
 2. Have pip build what is given as a path or a URL (`builds.py`).
 3. Find the files that pip would choose, download them and check their hashes (`fetching.py`).
 4. Check that the wheels are ordinary ones (`wheels.py`).
-5. Unpack and compile each in a folder of its own (`bytecode.py`).
+5. Unpack and compile each in a folder of its own (`workers.py`, `bytecode.py`).
 6. Move everything into place (`staging.py`), and say what pip would say (`messages.py`).
 
 Nothing is changed or printed before the last step. So any step may find that pip has to do the job,
@@ -38,7 +38,8 @@ from dpip.features.install.fetching import PipFetcher, progress
 from dpip.features.install.options import FOR_TAGS, LeftToPip
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import commit, staging
-from dpip.features.install.wheels import PipScripts, read_wheel
+from dpip.features.install.wheels import read_wheel, script_template
+from dpip.features.install.workers import Workers
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.formats.requirements_txt import apply_names
 from dpip.resolver.installing import PipMayDiffer, PipRequest, admits, wheel_install
@@ -85,8 +86,6 @@ def run(
             builds = PipBuilds(command, wanted.options, environ, folder)
             job = _Job(wanted, python, pip, environ, builds=builds, folder=folder)
             count = job.install() if is_install else job.download(target)
-    except wheel_install.WheelTooLarge:
-        raise no_space from None
     except OSError as error:
         if error.errno in _NO_SPACE:
             raise no_space from None
@@ -156,7 +155,7 @@ class _Job:
     def install(self) -> int:
         """Install what the environment lacks; return the number of packages."""
         self._installed = installed_in(self._python.path)
-        scripts = PipScripts(self._python.executable, self._pip)
+        template = script_template(self._python.executable, self._pip)
         choices, wheels = self._fetch([*self._wanted.named, *self._build_direct()])
         new = {
             each.record.name: each for each in choices if each.record.name not in self._installed
@@ -173,16 +172,18 @@ class _Job:
             lines = messages.conflicts(self._packages, new, self._pip.markers)
             self.output += [(True, "\n".join(lines))] if lines else []
 
-        trees = {name: self._folder / str(number) for number, name in enumerate(wheels)}
+        # The workers of a command that was killed may still be writing to their own folders.
+        trees = {name: self._folder / f"{os.getpid()}-{at}" for at, name in enumerate(wheels)}
         store, done = BytecodeStore(self._home), list[str]()
         with (
             progress(self._options, "installing") as line,
-            Compiler(self._python, self._environ, store) as compiler,
+            Workers(self._python.executable, self._environ) as workers,
         ):
+            compiler = Compiler(workers, self._python, self._environ, store)
 
             def prepare(name: str) -> None:
                 if name in wheels:
-                    files = self._unpack(new[name], wheels[name][0], trees[name], scripts)
+                    files = self._unpack(workers, new[name], wheels[name][0], trees[name], template)
                 else:
                     files = self._take_built(new[name])
                 if self._options.get("compile", "1"):
@@ -192,7 +193,7 @@ class _Job:
 
             # The largest first, so that it does not come last and alone.
             sizes = {name: path.stat().st_size for name, (path, _) in wheels.items()}
-            compiler.for_each(sorted(new, key=lambda name: -sizes.get(name, 0)), prepare)
+            workers.for_each(sorted(new, key=lambda name: -sizes.get(name, 0)), prepare)
         commit([*trees.values(), *self._builds.trees], Path(self._python.prefix))
         listed = sorted((self._name(each), each.record.version) for each in new.values())
         self._say(f"Successfully installed {' '.join(map('-'.join, listed))}")
@@ -335,7 +336,7 @@ class _Job:
         )
 
     def _unpack(
-        self, choice: PipChoice, wheel: Path, tree: Path, scripts: PipScripts
+        self, workers: Workers, choice: PipChoice, wheel: Path, tree: Path, template: str
     ) -> InstalledFiles:
         name = choice.record.name
         if name in self._with_headers and len(set(self._names[name])) > 1:
@@ -344,9 +345,14 @@ class _Job:
             )
         layout = self._layout(self._name(choice))
         tree.mkdir()
-        wheel_install.install(
-            str(wheel), str(tree), scripts, layout, is_requested=bool(choice.by_user)
-        )
+        workers.submit(
+            "unpack",
+            wheel=str(wheel),
+            tree=str(tree),
+            layout=list(layout),
+            scripts=[self._python.executable, self._pip.folder, template],
+            is_requested=bool(choice.by_user),
+        ).result()
         (record,) = (tree / layout.site).glob("*.dist-info/RECORD")
         return InstalledFiles(record, tree, Path(self._python.prefix))
 

@@ -1,4 +1,4 @@
-"""Which wheels dpip installs itself, and the scripts that pip would write for them.
+"""Which wheels dpip installs itself, and the text of the scripts that pip would write for them.
 
 pip has an answer for many a broken wheel, and it has changed over time. dpip knows only ordinary
 wheels. For those, `resolver/bootstrap/wheel_install.py` writes the same files as pip.
@@ -10,7 +10,6 @@ import ast
 import csv
 import os
 import re
-import sys
 import textwrap
 import zipfile
 from pathlib import Path
@@ -84,45 +83,17 @@ def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
     return "" if is_plain else "its entry points are not one on each line"
 
 
-class PipScripts(wheel_install.ScriptWriter):
-    """Writes scripts as one pip does. Raises LeftToPip and OSError.
+def script_template(python: str, pip: PipFacts) -> str:
+    """Return the text of the scripts that a pip writes for a Python. Raises LeftToPip, OSError.
 
-    Their text has changed several times, so it is read from that pip's source. Importing these
-    modules instead would take as long as starting pip.
+    It has changed several times, so it is read from that pip's source. Importing these modules
+    instead would take as long as starting pip.
     """
-
-    trusts_modes = True
-
-    def __init__(self, python: str, pip: PipFacts) -> None:
-        super().__init__(python)
-        self._distlib = Path(pip.folder, "_vendor", "distlib")
-        of_distlib = (self._distlib / "scripts.py").read_text("utf-8")
-        of_pip = Path(pip.folder, "_internal/operations/install/wheel.py").read_text("utf-8")
-        found = _TEMPLATE.search(of_pip if "script_template" in of_pip else of_distlib)
-        with Path(python).open("rb") as program:
-            is_wrapper = program.read(2) == b"#!"
-        if found is None or is_wrapper:
-            raise LeftToPip("dpip does not know which scripts this pip writes")
-        self._template = textwrap.dedent(ast.literal_eval(found[1] or found[2]))
-
-    def first_line(self) -> bytes:
-        """Return the plain path, even if it is one that the system cannot run."""
-        return os.fsencode(f"#!{self.python}{os.linesep}")
-
-    def source(self, module: str, function: str) -> str:
-        """Return pip's template, filled in."""
-        names = {"module": module, "import_name": function.partition(".")[0], "func": function}
-        return self._template % names
-
-    def shebang(self, python: str) -> bytes:
-        """Return one line, or three for a shell if the path is long or has a space."""
-        quoted = f'"{python}"' if " " in python else python
-        line = f"#!{quoted}\n".encode()
-        longest = 512 if sys.platform == "darwin" else 127
-        if os.name == "nt" or (" " not in python and len(line) <= longest):
-            return line
-        return f"#!/bin/sh\n'''exec' {quoted} \"$0\" \"$@\"\n' '''\n".encode()
-
-    def launcher(self, name: str) -> bytes:
-        """Return the launcher of this pip."""
-        return (self._distlib / name).read_bytes()
+    of_distlib = Path(pip.folder, "_vendor/distlib/scripts.py").read_text("utf-8")
+    of_pip = Path(pip.folder, "_internal/operations/install/wheel.py").read_text("utf-8")
+    found = _TEMPLATE.search(of_pip if "script_template" in of_pip else of_distlib)
+    with Path(python).open("rb") as program:
+        is_wrapper = program.read(2) == b"#!"
+    if found is None or is_wrapper:
+        raise LeftToPip("dpip does not know which scripts this pip writes")
+    return textwrap.dedent(ast.literal_eval(found[1] or found[2]))

@@ -20,6 +20,7 @@ from dpip.client.environment import run
 from dpip.client.target_environment import pip_process
 from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
 from dpip.features.install.options import ELSEWHERE
+from dpip.features.install.workers import Workers
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -46,8 +47,9 @@ def run_pip(
         (path, state[0]) for path, state in _records(python).items() if before.get(path) != state
     ]
     try:
-        with Compiler(python, environ) as compiler:
-            compiler.for_each(new, lambda each: compiler.compile(InstalledFiles(*each)))
+        with Workers(python.executable, environ) as workers:
+            compiler = Compiler(workers, python, environ)
+            workers.for_each(new, lambda each: compiler.compile(InstalledFiles(*each)))
     except (OSError, ValueError, csv.Error) as error:
         sys.stderr.write(f"dpip: warning: not all bytecode was compiled: {error}\n")
     return 0
