@@ -6,6 +6,7 @@ import contextlib
 import hashlib
 import http.client
 import ssl
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,7 +16,7 @@ from urllib.parse import urlsplit
 import pytest
 from tests.node.nodes import AnyNode, dpip, node
 from tests.parity.indexes import Gate, Index, Wheel
-from tests.parity.network import COMPANY, STORE, Certificates, Network, Response
+from tests.parity.network import COMPANY, STORE, Certificates, Network, Request, Response
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
@@ -26,6 +27,7 @@ from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.named_files import NamedFiles
 from dpip.client.proxy import NodeAccess, ProxiedIndexes, Proxy
 from dpip.client.tool_settings import ToolSettings
+from dpip.node.relay.responses import _own_etag
 
 pytestmark = pytest.mark.process
 LAMP, FORGED = Wheel("lamp", "1.0", "company"), Wheel("lamp", "1.0", "stranger")
@@ -74,6 +76,7 @@ class World:
         pip_trusts: tuple[str, ...] = (),
         has_rules: bool = False,
         names: Mapping[str, str] | None = None,
+        is_install: bool = False,
     ) -> Iterator[Command]:
         """Yield a command that expects the pages and files of an index on both hosts.
 
@@ -86,7 +89,8 @@ class World:
         common = ConnectionSettings(https_proxy=self.network.address, certificates=(bundle,))
         settings = ToolSettings(common, {"pip": common.trusting(pip_trusts)})
         certificate = certificate_for({COMPANY, STORE}, self.folder)
-        access = NodeAccess(self.node.url, Owner(self.node.home).token())
+        started = time.time() if is_install else None
+        access = NodeAccess(self.node.url, Owner(self.node.home).token(), started)
         extra = {("https", host, 443): ProxiedIndexes([index], []) for host in (COMPANY, STORE)}
         context = ssl.create_default_context(cadata=trusted(bundle, certificate).decode())
         with Proxy(
@@ -122,6 +126,21 @@ def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: World) ->
         assert command.get(COMPANY, PAGE, **login) == page
         assert command.get(COMPANY, FILE, **login) == (200, LAMP.content)
         assert command.proxy.report.stale == {COMPANY}
+
+
+def test_an_install_need_not_read_a_page_twice_even_if_its_host_has_no_etag(world: World) -> None:
+    def without_etag(request: Request) -> Response:
+        response = world.company(request)
+        response.headers.pop("ETag", None)
+        return response
+
+    world.network.hosts[COMPANY] = without_etag
+    with world.command(is_install=True) as command:
+        condition = {"If-None-Match": _own_etag(command.get(COMPANY, PAGE).body)}
+        assert command.get(COMPANY, PAGE, **condition).status == 304
+    world.company.wheels.append(Wheel("lamp", "2.0", "company"))
+    with world.command(is_install=True) as command:
+        assert b"lamp-2.0" in command.get(COMPANY, PAGE, **condition).body
 
 
 def test_a_file_is_requested_with_the_tools_signature_not_the_stored_one(world: World) -> None:

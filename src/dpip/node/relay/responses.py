@@ -80,6 +80,9 @@ def relayed_page(request: ToolRequest, page: Page, response: PageResponse) -> Re
         # later confirm there what somebody else has sent.
         headers = {name: headers[name] for name in headers if name != "last-modified"}
         headers["etag"] = _own_etag(response.body)
+    elif "etag" not in headers and request.context.started is not None:
+        # `dpip install` keeps what it has parsed, and so need not read megabytes again.
+        headers = {**headers, "etag": _own_etag(response.body)}
     response = structs.replace(response, headers=headers, cookies=page.cookies)
     # For a stale page the proxy reports an outage. An older page has a note of its own.
     is_stale = page.is_stale and not page.is_newer_than_index
