@@ -1,6 +1,6 @@
 """pip is the oracle: wherever dpip does the job itself, it leaves what pip would have.
 
-    python -m tests.features.install.oracle [--count 1000] [--seed 1]
+    python -m tests.features.install.oracle [--count 1000] [--seed 1] [--pips pip,VENV]
 
 Each seed gives two small indexes, an environment and a command. They have caps, extras, markers,
 pre-releases, yanks and installed packages far more often than real ones. Each is tried with the
@@ -113,9 +113,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--count", type=int, default=1000)
     parser.add_argument("--seed", type=int, default=1, help="the first one")
+    parser.add_argument("--pips", default=",".join(PIPS), help="peers, or paths of environments")
     args, is_same = parser.parse_args(), True
     leave_the_network()
-    for pip in PIPS:
+    for pip in args.pips.split(","):
         with tempfile.TemporaryDirectory() as folder:
             seeds = range(args.seed, args.seed + args.count)
             reasons, differences = try_seeds(Path(folder), pip, seeds)

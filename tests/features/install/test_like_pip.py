@@ -192,6 +192,19 @@ def test_a_version_that_pip_drops_can_leave_a_trace(sides: Sides, index: Fixture
     assert not sides.compare("install", "room").left_to_pip
 
 
+@pytest.mark.parametrize(("pip", "is_certain"), [("pip", True), ("old-pip", False)])
+def test_only_newer_pips_apply_a_cap_with_extras_from_the_start(
+    tmp_path: Path, index: FixtureIndex, pip: str, *, is_certain: bool
+) -> None:
+    """An old pip may pin desk 2.0 for `room` at first, and keep the bulb that it has asked for."""
+    old = wheel("desk", "1.0", requires=["bulb"], extras=["oak"])
+    index.add("desk", old, wheel("desk", "2.0", requires=["bulb<2"], extras=["oak"]))
+    index.add("room", wheel("room", "1.0", requires=["desk"]))
+    with Sides(tmp_path, pip) as sides:
+        done = sides.compare("install", "room", "desk[oak]<2", "-i", index.url)
+    assert (not done.left_to_pip) == is_certain
+
+
 def test_a_release_that_requires_what_is_not_there_is_passed_over(
     sides: Sides, index: FixtureIndex
 ) -> None:

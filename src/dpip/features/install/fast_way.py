@@ -57,7 +57,8 @@ if TYPE_CHECKING:
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile, Dependencies
 
-FIRST_PIP_WITH_HASHES_FOR_EXTRAS = (23, 3)
+FIRST_PIP_TO_SPLIT_EXTRAS = (23, 3)
+"""It applies the versions and hashes of `lamp[red]` to plain `lamp` too."""
 FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP = (25, 3)
 _NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 _DOUBTS = (PipMayDiffer, wheel_install.BadWheel, ValueError, csv.Error, *wheel_install.ZIP_ERRORS)
@@ -228,7 +229,7 @@ class _Job:
                 [*lines, *(each.value for _, each in self._wanted.direct)], choices, self._packages
             )
         has_both = options.get("require-hashes") and any(each.extras for each in choices)
-        if has_both and self._pip.release < FIRST_PIP_WITH_HASHES_FOR_EXTRAS:
+        if has_both and self._pip.release < FIRST_PIP_TO_SPLIT_EXTRAS:
             raise LeftToPip("this pip may miss the hashes of a project that has extras")
         direct = [
             self._built[each.requirement.name].written.name for each in requirements[len(lines) :]
@@ -266,6 +267,7 @@ class _Job:
             prefer_binary=bool(options.get("prefer-binary")),
             no_dependencies=bool(options.get("no-deps")),
             require_hashes=bool(options.get("require-hashes")),
+            splits_extras=self._pip.release >= FIRST_PIP_TO_SPLIT_EXTRAS,
         )
 
     # What pip builds

@@ -110,7 +110,7 @@ class PipSearch:
             self._open[project.name], seen = project, project.seen
             # Before 23.3, `lamp[red]<2` limits plain `lamp` only once pip has got to it. It gets to
             # exact pins first.
-            if requirement.extras and not is_pin(requirement):
+            if requirement.extras and not is_pin(requirement) and not request.splits_extras:
                 seen.sometimes.append(requirement)
             else:
                 seen.always.append(requirement)

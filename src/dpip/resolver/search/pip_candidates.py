@@ -59,6 +59,8 @@ class PipRequest(msgspec.Struct, frozen=True, kw_only=True):
     prefer_binary: bool = False
     no_dependencies: bool = False
     require_hashes: bool = False
+    splits_extras: bool = False
+    """Whether pip takes `lamp[red]<2` for `lamp<2` too, as it does since 23.3."""
 
 
 def applies(requirement: Requirement, markers: Mapping[str, str], extras: Iterable[str]) -> bool:
