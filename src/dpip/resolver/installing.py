@@ -7,6 +7,7 @@ module `wheel_install` installs them.
 
 from dpip.resolver.bootstrap import wheel_install
 from dpip.resolver.fetch.downloads import MAX_TRANSFERS, hash_of
+from dpip.resolver.fetch.page_parser import is_standard as is_standard_page
 from dpip.resolver.formats.requirement import parse as parse_dependency
 from dpip.resolver.metadata.core_metadata import CoreMetadata
 from dpip.resolver.metadata.core_metadata import parse as parse_metadata
@@ -25,6 +26,7 @@ __all__ = [
     "applies",
     "dependencies_in",
     "hash_of",
+    "is_standard_page",
     "parse_dependency",
     "parse_metadata",
     "wheel_install",

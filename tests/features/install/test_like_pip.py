@@ -171,6 +171,18 @@ def test_settings_in_files_and_a_folder_of_links(sides: Sides) -> None:
     assert "new-in-pip" in sides.compare("install", "bulb", PIP_CONFIG_FILE=str(path)).left_to_pip
 
 
+@pytest.mark.parametrize("option", ["--index-url={}", "--find-links={}bulb/"])
+def test_a_page_of_a_type_that_pip_does_not_read_is_left_to_it(
+    sides: Sides, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch, option: str
+) -> None:
+    index.switches.json = False
+    _, body = index.page("bulb")
+    monkeypatch.setattr(index, "page", lambda _name: ("application/xhtml+xml", body))
+    words = ["install", "bulb", option.format(index.url), *["--no-index"] * ("links" in option)]
+    assert "Content-Type" in sides.compare(*words).left_to_pip
+    assert sides.by_pip(*words).code == 1
+
+
 def test_pip_builds_a_project_and_a_source_archive(sides: Sides, index: FixtureIndex) -> None:
     index.add("wire", source_archive("wire-1.0", wheel("wire", "1.0", requires=["bulb<2"])))
     room = wheel("room", "1.0", requires=['wire ; extra == "lit"'], extras=["lit"])

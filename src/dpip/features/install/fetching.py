@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from dpip import __version__
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.http.connection_settings import from_environment
+from dpip.base.http.errors import BadAnswer
 from dpip.base.http.transport import Transport
 from dpip.base.http.urls import local_path
 from dpip.base.threads import in_parallel
@@ -24,13 +25,14 @@ from dpip.cli.output import Progress
 from dpip.features.install.options import LeftToPip
 from dpip.home import Home
 from dpip.resolver import IndexConfig, Pin, ProxyKind, ResolveCache, Resolver
-from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of
+from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of, is_standard_page
 from dpip.resolver.search.facts import FactRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
+    from dpip.base.http.transport import Request, Response
     from dpip.features.install.environment import PipFacts
     from dpip.features.install.options import PipOptions
     from dpip.resolver.installing import PipChoice, PipRequest
@@ -46,6 +48,18 @@ def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Prog
     """Return a progress line, which only a terminal shows."""
     is_off = options.verbosity < 0 or options.get("progress-bar") == "off"
     return Progress(label, unit="B" if is_bytes else "", quiet=is_off)
+
+
+class _PipTransport(Transport):
+    """Refuses the pages that pip passes over for their type, and the resolver would read."""
+
+    def send(self, request: Request) -> Response:
+        response = super().send(request)
+        is_page = response.status == 200 and "text/html" in request.headers.get("Accept", "")
+        if is_page and not is_standard_page(response.headers.get("content-type", "")):
+            response.close()
+            raise BadAnswer("a page has a Content-Type that pip does not read")
+        return response
 
 
 class PipFetcher:
@@ -74,7 +88,7 @@ class PipFetcher:
             client_certificate=options.get("client-cert"),
             trusted_hosts=tuple(options.values("trusted-host")),
         )
-        transport = Transport(
+        transport = _PipTransport(
             indexes, connection, timeout=float(options.get("timeout", PIP_TIMEOUT)), attempts=1,
             use_keyring=False, user_agent=f"pip/{pip.version} dpip/{__version__}",
         )  # fmt: skip

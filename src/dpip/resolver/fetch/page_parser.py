@@ -58,6 +58,11 @@ def sha256_of(digest: str | None) -> str | None:
 
 MAX_PAGE = 256 * 2**20
 """Maximum size of a decoded page in bytes. The largest real ones stay below 100 MB."""
+_STANDARD_TYPES = (
+    "text/html",
+    "application/vnd.pypi.simple.v1+html",
+    "application/vnd.pypi.simple.v1+json",
+)
 
 
 class ParsedPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -74,6 +79,11 @@ class ParsedPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
 _encode = msgspec.msgpack.Encoder().encode
 _decode_rows = msgspec.msgpack.Decoder(list[FileRow]).decode
 _decode_page = msgspec.msgpack.Decoder(ParsedPage).decode
+
+
+def is_standard(content_type: str) -> bool:
+    """Return whether pip reads a page with this Content-Type. `parse` forgives others."""
+    return content_type.lower().startswith(_STANDARD_TYPES)
 
 
 def parse(body: bytes, content_type: str, name: str, url: str, index: str) -> ParsedPage:

@@ -227,15 +227,18 @@ def _read(
     response: Response, index: str, name: str, until: float, cached: CachedPage | None
 ) -> CachedPage:
     received, headers = response.receive(page_parser.MAX_PAGE), response.headers
+    kind = headers.get("content-type", "")
     with _PARSING:
         body = response.decode(received, page_parser.MAX_PAGE)
         digest = sha256(body).digest()[:16]
         if cached is not None and cached.digest == digest:
             record = cached.record
         else:
-            kind = headers.get("content-type", "")
             base, listed = without_credentials(response.url), without_credentials(index)
             record = page_parser.encode(page_parser.parse(body, kind, name, base, listed))
+    if not page_parser.is_standard(kind):
+        # `dpip install` must refuse such a page, and "not modified" would not show its type.
+        return CachedPage(None, None, until, digest, record)
     return CachedPage(headers.get("etag"), headers.get("last-modified"), until, digest, record)
 
 
