@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
 import pytest
 from tests.features.install.sides import Sides
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.features.install import staging
+from dpip.features.install import fast_way, staging
 from dpip.features.install.workers import Workers
 from dpip.resolver.errors import CannotWrite
 
@@ -67,14 +69,53 @@ def test_ctrl_c_changes_nothing(sides: Sides, monkeypatch: pytest.MonkeyPatch) -
     assert (done.code, done.files) == (130, before)
 
 
+def test_ctrl_c_at_the_very_end_leaves_no_staging_folder(
+    sides: Sides, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    complete, remove = sides.by_dpip("install", "lamp").files, shutil.rmtree
+    sides.reset()
+
+    def interrupted(folder: Path, **options: Any) -> None:
+        if folder.name == staging.FOLDER and folder.exists():
+            signal.raise_signal(signal.SIGINT)
+        remove(folder, **options)
+
+    monkeypatch.setattr(shutil, "rmtree", interrupted)
+    done = sides.by_dpip("install", "lamp")
+    assert (done.code, done.files) == (130, complete)
+
+
+def test_a_download_that_is_stopped_leaves_no_folder(
+    sides: Sides, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fast_way, "commit", lambda *_: signal.raise_signal(signal.SIGINT))
+    assert sides.by_dpip("download", "lamp", "-d", "saved/wheels").code == 130
+    assert not (sides.folder / "saved").exists()
+
+
 def test_the_same_command_repairs_what_a_kill_has_left(sides: Sides) -> None:
-    complete = sides.by_dpip("install", "lamp").files
-    # The last move is missing, and nothing was cleaned up.
-    (info,) = sides.prefix.glob("lib/*/site-packages/bulb-1.0.dist-info")
-    (sides.prefix / staging.FOLDER).mkdir()
-    info.rename(sides.prefix / staging.FOLDER / info.name)
-    again = sides.by_dpip("install", "lamp")
-    assert (again.left_to_pip, again.files) == ("", complete)
+    """A kill leaves the environment as it is at that moment, with lamp or bulb installed alone."""
+    rename, moments = Path.rename, list[Path]()
+
+    def copy_and_rename(source: Path, target: Path) -> Path:
+        if staging.FOLDER not in target.parts:
+            moments.append(sides.folder / f"before move {len(moments)}")
+            shutil.copytree(sides.prefix, moments[-1], symlinks=True)
+        return rename(source, target)
+
+    with patch.object(Path, "rename", copy_and_rename):
+        complete = sides.by_dpip("install", "lamp").files
+    assert len(moments) == 4
+    # The order of the two .dist-info folders is the file system's, so the other one is added.
+    (arrived,) = moments[-1].glob("lib/*/site-packages/*.dist-info")
+    moments.append(shutil.copytree(sides.prefix, sides.folder / "other order", symlinks=True))
+    shutil.rmtree(moments[-1] / arrived.relative_to(moments[-2]))
+
+    for moment in moments:
+        shutil.rmtree(sides.prefix)
+        moment.rename(sides.prefix)
+        again = sides.by_dpip("install", "lamp")
+        assert (again.left_to_pip, again.files) == ("", complete), moment.name
 
 
 @pytest.mark.parametrize(

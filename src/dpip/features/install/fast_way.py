@@ -82,7 +82,6 @@ def run(
         wanted = WantedPackages(options, pip, environ)
         decision.check_options(wanted.options)
         decision.check_sources(wanted.options, pip)
-        target.mkdir(parents=True, exist_ok=True)
         with staging(target) as folder:
             builds = PipBuilds(command, wanted.options, environ, folder)
             job = _Job(wanted, python, pip, environ, builds=builds, folder=folder)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.system.locks import writing
 from dpip.features.install.options import LeftToPip
+from dpip.features.install.signals import Stopped
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -30,14 +31,36 @@ FOLDER = ".dpip-staging"
 def staging(target: Path) -> Iterator[Path]:
     """Yield an empty folder in `target`. Another command of dpip waits until the block ends."""
     folder, lock = target / FOLDER, target / f"{FOLDER}.lock"
-    with writing(lock):
+
+    def clean_up() -> None:
+        shutil.rmtree(folder, ignore_errors=True)
+        lock.unlink(missing_ok=True)
+
+    with _created(target), writing(lock):
         try:
             shutil.rmtree(folder, ignore_errors=True)  # that of a command that was killed
             folder.mkdir()
             yield folder
         finally:
-            shutil.rmtree(folder, ignore_errors=True)
-            lock.unlink(missing_ok=True)
+            try:
+                clean_up()
+            except Stopped:
+                clean_up()  # Only the first signal interrupts.
+                raise
+
+
+@contextlib.contextmanager
+def _created(target: Path) -> Iterator[None]:
+    """Create a folder and its parents. After an error, remove those that were missing."""
+    missing = [each for each in (target, *target.parents) if not each.exists()]
+    try:
+        target.mkdir(parents=True, exist_ok=True)
+        yield
+    except BaseException:
+        for each in missing:
+            with contextlib.suppress(OSError):
+                each.rmdir()
+        raise
 
 
 def commit(trees: Sequence[Path], target: Path) -> None:
