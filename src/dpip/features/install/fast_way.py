@@ -4,7 +4,7 @@
 2. Have pip build what is given as a path or a URL (`builds.py`).
 3. Find the files that pip would choose, download them and check their hashes (`fetching.py`).
 4. Check that the wheels are ordinary ones (`wheels.py`).
-5. Unpack and compile each in a folder of its own (`workers.py`, `bytecode.py`).
+5. Unpack and compile each in a folder of its own (`preparing.py`, `bytecode.py`).
 6. Move everything into place (`staging.py`), and say what pip would say (`messages.py`).
 
 Nothing is changed or printed before the last step. So any step may find that pip has to do the job,
@@ -20,7 +20,7 @@ import sys
 import time
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -31,14 +31,15 @@ from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
 from dpip.features.install import decision, messages, spelling
 from dpip.features.install.builds import PipBuilds, archive_requirement
-from dpip.features.install.bytecode import Compiler, InstalledFiles
+from dpip.features.install.bytecode import Compiler
 from dpip.features.install.distributions import installed_in
 from dpip.features.install.environment import python_version
 from dpip.features.install.fetching import PipFetcher, progress
 from dpip.features.install.options import FOR_TAGS, LeftToPip
+from dpip.features.install.preparing import PreparedTrees
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import commit, staging
-from dpip.features.install.wheels import read_wheel, script_template
+from dpip.features.install.wheels import read_wheel
 from dpip.features.install.workers import Workers
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.formats.requirements_txt import apply_names
@@ -52,6 +53,7 @@ if TYPE_CHECKING:
 
     from dpip.features.install.distributions import PackageMetadata
     from dpip.features.install.environment import PipCommand, PipFacts, PythonFacts
+    from dpip.features.install.fetching import DownloadedFile
     from dpip.features.install.options import PipOptions
     from dpip.resolver import UserRequirement
     from dpip.resolver.installing import PipChoice
@@ -62,6 +64,13 @@ FIRST_PIP_TO_SPLIT_EXTRAS = (23, 3)
 FIRST_PIP_WITHOUT_SETUP_PY_DEVELOP = (25, 3)
 _NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 _DOUBTS = (PipMayDiffer, wheel_install.BadWheel, ValueError, csv.Error, *wheel_install.ZIP_ERRORS)
+INFO, WARNING, ERROR = 0, -1, -2
+"""The lowest verbosity at which pip prints a message. Each `-q` is one less."""
+
+
+class _Message(NamedTuple):
+    text: str
+    level: int
 
 
 def run(
@@ -97,10 +106,10 @@ def run(
         raise LeftToPip(error.message) from None
     except _DOUBTS as error:
         raise LeftToPip(str(error)) from None
-    for is_warning, line in job.output:
-        if options.verbosity >= (-1 if is_warning else 0) or line.startswith("ERROR"):
-            (sys.stderr if is_warning else sys.stdout).write(f"{line}\n")
-    if count and options.verbosity >= 0:
+    for message in job.messages:
+        if options.verbosity >= message.level:
+            (sys.stdout if message.level == INFO else sys.stderr).write(f"{message.text}\n")
+    if count and options.verbosity >= INFO:
         done = f"{options.command.title()}ed {counted(count, 'package')}"
         print_summary(f"{done} in {format_duration(time.monotonic() - began)}")
 
@@ -131,23 +140,20 @@ class _Job:
         self._packages: dict[str, PackageMetadata] = {}
         """Those two, and the wheels."""
         self._with_headers: set[str] = set()
-        self._names: dict[str, list[str]] = {}
-        self.output: list[tuple[bool, str]] = []
-        """The lines to print after success, each with whether it is a warning."""
+        self._spellings: dict[str, list[str]] = {}
+        self.messages: list[_Message] = []
+        """What to print after success."""
 
     def download(self, target: Path) -> int:
         """Save the files in a folder; return their number."""
         if self._wanted.direct:
             raise LeftToPip("a path or a URL is to be downloaded")
-        choices, files = self._fetch(self._wanted.named, have=target)
+        choices, files = self._fetch(have=target)
         commit([self._folder / "files-chosen"], target)
-        for path, _ in files.values():
-            shown = _from_here(target / path.name)
-            self._say(
-                f"File was already downloaded {shown}"
-                if path.parent == target
-                else f"Saved {shown}"
-            )
+        for file in files.values():
+            was_there = file.path.parent == target
+            words = "File was already downloaded" if was_there else "Saved"
+            self._say(f"{words} {_from_here(target / file.path.name)}")
         if choices:
             self._say(f"Successfully downloaded {' '.join(self._name(each) for each in choices)}")
         return len(choices)
@@ -155,46 +161,24 @@ class _Job:
     def install(self) -> int:
         """Install what the environment lacks; return the number of packages."""
         self._installed = installed_in(self._python.path)
-        template = script_template(self._python.executable, self._pip)
-        choices, wheels = self._fetch([*self._wanted.named, *self._build_direct()])
-        new = {
-            each.record.name: each for each in choices if each.record.name not in self._installed
-        }
-        for choice in (each for each in choices if each.record.name not in new):
-            place = self._installed[choice.record.name].path.parent
-            self._say(
-                f"Requirement already satisfied: {self._as_required(choice)} in {_from_here(place)}"
-                f" ({choice.record.version})"
-            )
+        trees = PreparedTrees(self._python, self._pip, self._folder)
+        choices, wheels = self._fetch(self._build_direct())
+        new = {}
+        for choice in choices:
+            if installed := self._installed.get(choice.record.name):
+                self._say(
+                    f"Requirement already satisfied: {self._as_required(choice)}"
+                    f" in {_from_here(installed.path.parent)} ({choice.record.version})"
+                )
+            else:
+                new[choice.record.name] = choice
         if not new:
             return 0
         if not self._options.get("no-deps") and self._options.get("warn-conflicts", "1"):
-            lines = messages.conflicts(self._packages, new, self._pip.markers)
-            self.output += [(True, "\n".join(lines))] if lines else []
-
-        # The workers of a command that was killed may still be writing to their own folders.
-        trees = {name: self._folder / f"{os.getpid()}-{at}" for at, name in enumerate(wheels)}
-        store, done = BytecodeStore(self._home), list[str]()
-        with (
-            progress(self._options, "installing") as line,
-            Workers(self._python.executable, self._environ) as workers,
-        ):
-            compiler = Compiler(workers, self._python, self._environ, store)
-
-            def prepare(name: str) -> None:
-                if name in wheels:
-                    files = self._unpack(workers, new[name], wheels[name][0], trees[name], template)
-                else:
-                    files = self._take_built(new[name])
-                if self._options.get("compile", "1"):
-                    compiler.compile(files, wheels[name][1] if name in wheels else "")
-                done.append(name)
-                line.show(len(new), len(done), name)
-
-            # The largest first, so that it does not come last and alone.
-            sizes = {name: path.stat().st_size for name, (path, _) in wheels.items()}
-            workers.for_each(sorted(new, key=lambda name: -sizes.get(name, 0)), prepare)
-        commit([*trees.values(), *self._builds.trees], Path(self._python.prefix))
+            for line in messages.conflicts(self._packages, new, self._pip.markers):
+                self._say(line, ERROR)
+        self._prepare(new, wheels, trees)
+        commit([*trees.of_wheels, *self._builds.trees], Path(self._python.prefix))
         listed = sorted((self._name(each), each.record.version) for each in new.values())
         self._say(f"Successfully installed {' '.join(map('-'.join, listed))}")
         return len(new)
@@ -202,13 +186,18 @@ class _Job:
     # Choosing and downloading
 
     def _fetch(
-        self, requirements: Sequence[UserRequirement], have: Path | None = None
-    ) -> tuple[list[PipChoice], dict[str, tuple[Path, str]]]:
-        """Return pip's choices, and path and SHA-256 of the files that were downloaded for them."""
+        self, direct: Sequence[UserRequirement] = (), have: Path | None = None
+    ) -> tuple[list[PipChoice], dict[str, DownloadedFile]]:
+        """Return pip's choices, and the files that were downloaded for them.
+
+        `direct` are the paths and URLs, as `_build_direct` names them. The files in the folder
+        `have` are not downloaded again.
+        """
         options, is_install = self._options, self._options.command == "install"
         fetcher = PipFetcher(options, self._pip, self._environ, self._home, self._folder)
         with closing(fetcher):
-            choices = fetcher.choose(self._request(requirements, fetcher.sources), self._build)
+            request = self._request([*self._wanted.named, *direct], fetcher.sources)
+            choices = fetcher.choose(request, self._build)
             # For an install, pip has downloaded the source archives itself.
             needed = [
                 each
@@ -217,28 +206,30 @@ class _Job:
             ]
             files = fetcher.download(needed, self._folder / "files-chosen", have=have)
         self._packages = self._installed | self._built
-        for name, (path, _) in files.items():
+        for name, file in files.items():
             if name not in self._built:
-                self._packages[name], has_headers = read_wheel(path, to_install=is_install)
-                self._with_headers |= {name} if has_headers else set()
+                self._packages[name], has_headers = read_wheel(file.path, to_install=is_install)
+                if has_headers:
+                    self._with_headers.add(name)
+        self._check_extras(choices)
+        names = [self._built[each.requirement.name].written.name for each in direct]
+        self._spellings = spelling.spellings([*self._wanted.lines, *names], choices, self._packages)
 
-        lines = self._wanted.lines
-        if self._pip.release < spelling.FIRST_PIP_TO_NORMALIZE_EXTRAS:
-            spelling.check_extras(
-                [*lines, *(each.value for _, each in self._wanted.direct)], choices, self._packages
-            )
-        has_both = options.get("require-hashes") and any(each.extras for each in choices)
-        if has_both and self._pip.release < FIRST_PIP_TO_SPLIT_EXTRAS:
-            raise LeftToPip("this pip may miss the hashes of a project that has extras")
-        direct = [
-            self._built[each.requirement.name].written.name for each in requirements[len(lines) :]
-        ]
-        self._names = spelling.spellings([*lines, *direct], choices, self._packages)
         for each in self._wanted.ignored:
             self._say(f"Ignoring {each.name}: markers '{each.marker}' don't match your environment")
         warnings = messages.warnings(choices, with_extras=not options.get("no-deps"))
-        self.output += [(True, line) for line in (*self._builds.warnings.splitlines(), *warnings)]
+        for line in (*self._builds.warnings.splitlines(), *warnings):
+            self._say(line, WARNING)
         return choices, files
+
+    def _check_extras(self, choices: Sequence[PipChoice]) -> None:
+        """Raise LeftToPip if an older pip would stumble over the extras in a result."""
+        if self._pip.release < spelling.FIRST_PIP_TO_NORMALIZE_EXTRAS:
+            direct = [given.value for _, given in self._wanted.direct]
+            spelling.check_extras([*self._wanted.lines, *direct], choices, self._packages)
+        has_both = self._options.get("require-hashes") and any(each.extras for each in choices)
+        if has_both and self._pip.release < FIRST_PIP_TO_SPLIT_EXTRAS:
+            raise LeftToPip("this pip may miss the hashes of a project that has extras")
 
     def _request(
         self, requirements: Sequence[UserRequirement], sources: tuple[str, ...]
@@ -286,14 +277,14 @@ class _Job:
             if wanted.editable and not self._makes_editable_wheel(wanted.requirement.url):
                 raise LeftToPip("an editable project is a repository, or has no pyproject.toml")
         with progress(options, "building"):
-            built = self._builds.install([given for _, given in direct], self._layout().site)
+            built = self._builds.install([given for _, given in direct], self._site())
         if replaced := built.keys() & self._installed.keys():
             raise LeftToPip(f"{min(replaced)} has to be replaced")
         self._built |= built
         by_place = {each.direct_url().rstrip("/"): name for name, each in built.items()}
+        only = next(iter(built)) if len(built) == 1 else ""
         found = []
         for wanted, _ in direct:
-            only = min(built) if len(built) == 1 else ""
             name = only or wanted.requirement.name or by_place.get(_place(wanted), "")
             if name not in built:
                 raise LeftToPip("dpip cannot tell which package was built from which path")
@@ -318,7 +309,7 @@ class _Job:
         wanted = [archive_requirement(name, file) for file, (name, _) in releases.items()]
         with progress(options, "building"):
             if options.command == "install":
-                self._built |= self._builds.install(wanted, self._layout().site)
+                self._built |= self._builds.install(wanted, self._site())
             else:
                 self._built |= self._builds.describe(wanted)
         for file, (name, version) in releases.items():
@@ -329,57 +320,55 @@ class _Job:
 
     # Installing
 
-    def _layout(self, name: str = "") -> wheel_install.Layout:
+    def _site(self) -> str:
         assert self._python.layout is not None, "`decision.py` has checked it"
-        major, minor, _ = self._python.version
-        return wheel_install.Layout(
-            *self._python.layout, f"include/site/python{major}.{minor}/{name}"
-        )
+        return self._python.layout[0]
 
-    def _unpack(
-        self, workers: Workers, choice: PipChoice, wheel: Path, tree: Path, template: str
-    ) -> InstalledFiles:
-        name = choice.record.name
-        if name in self._with_headers and len(set(self._names[name])) > 1:
-            raise LeftToPip(
-                f"the folder for the headers of {name} depends on the order of pip's work"
-            )
-        layout = self._layout(self._name(choice))
-        tree.mkdir()
-        workers.submit(
-            "unpack",
-            wheel=str(wheel),
-            tree=str(tree),
-            layout=list(layout),
-            scripts=[self._python.executable, self._pip.folder, template],
-            is_requested=bool(choice.by_user),
-        ).result()
-        (record,) = (tree / layout.site).glob("*.dist-info/RECORD")
-        return InstalledFiles(record, tree, Path(self._python.prefix))
+    def _prepare(
+        self,
+        new: Mapping[str, PipChoice],
+        wheels: Mapping[str, DownloadedFile],
+        trees: PreparedTrees,
+    ) -> None:
+        """Unpack and compile the new packages on all cores. Those without a wheel were built."""
+        for name in self._with_headers:
+            if len(set(self._spellings[name])) > 1:
+                raise LeftToPip(
+                    f"the folder for the headers of {name} depends on the order of pip's work"
+                )
+        store, done = BytecodeStore(self._home), list[str]()
+        with (
+            progress(self._options, "installing") as line,
+            Workers(self._python.executable, self._environ) as workers,
+        ):
+            compiler = Compiler(workers, self._python, self._environ, store)
 
-    def _take_built(self, choice: PipChoice) -> InstalledFiles:
-        info = self._built[choice.record.name].path
-        tree = next(each for each in self._builds.trees if info.is_relative_to(each))
-        files = InstalledFiles(info / "RECORD", tree, Path(self._python.prefix))
-        if choice.file is not None:
-            # It is from an index. Only dpip has asked for it by its URL.
-            files.delete_metadata("direct_url.json")
-            if not choice.by_user:
-                files.delete_metadata("REQUESTED")
-            files.save()
-        return files
+            def prepare(name: str) -> None:
+                choice, wheel = new[name], wheels.get(name)
+                if wheel:
+                    files = trees.unpack(workers, choice, wheel.path, self._name(choice))
+                else:
+                    files = trees.take_built(choice, self._built[name].path)
+                if self._options.get("compile", "1"):
+                    compiler.compile(files, wheel.sha256 if wheel else "")
+                done.append(name)
+                line.show(len(new), len(done), name)
+
+            # The largest first, so that it does not come last and alone.
+            sizes = {name: wheel.path.stat().st_size for name, wheel in wheels.items()}
+            workers.for_each(sorted(new, key=lambda name: -sizes.get(name, 0)), prepare)
 
     # Messages
 
     def _name(self, choice: PipChoice) -> str:
-        return self._names[choice.record.name][0]
+        return self._spellings[choice.record.name][0]
 
     def _as_required(self, choice: PipChoice) -> str:
         specifier = choice.by_user[0].requirement.specifier if choice.by_user else ""
         return self._name(choice) + specifier
 
-    def _say(self, line: str) -> None:
-        self.output.append((False, line))
+    def _say(self, text: str, level: int = INFO) -> None:
+        self.messages.append(_Message(text, level))
 
 
 def _place(wanted: UserRequirement) -> str:

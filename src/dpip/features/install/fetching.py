@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from msgspec.structs import replace
@@ -48,6 +48,13 @@ def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Prog
     """Return a progress line, which only a terminal shows."""
     is_off = options.verbosity < 0 or options.get("progress-bar") == "off"
     return Progress(label, unit="B" if is_bytes else "", quiet=is_off)
+
+
+class DownloadedFile(NamedTuple):
+    """A file that has been verified."""
+
+    path: Path
+    sha256: str
 
 
 class _PipTransport(Transport):
@@ -128,8 +135,8 @@ class PipFetcher:
 
     def download(
         self, choices: Sequence[PipChoice], folder: Path, *, have: Path | None = None
-    ) -> dict[str, tuple[Path, str]]:
-        """Download and verify the files of choices; return path and SHA-256 by project.
+    ) -> dict[str, DownloadedFile]:
+        """Download and verify the files of choices; return them by project.
 
         Those that are in the folder `have` already stay there.
         """
@@ -137,11 +144,11 @@ class PipFetcher:
         found, pins = {}, []
         for choice, file in zip(choices, files, strict=True):
             name, sha256 = choice.record.name, file.sha256 or ""
-            found[name] = folder / file.filename, sha256
+            found[name] = DownloadedFile(folder / file.filename, sha256)
             if have is None or not (have / file.filename).exists():
                 pins.append(Pin(name, choice.record.version, file, (file,), choice.record, file))
             elif hash_of(have / file.filename) == sha256:
-                found[name] = have / file.filename, sha256
+                found[name] = DownloadedFile(have / file.filename, sha256)
             else:
                 raise LeftToPip(f"the folder has another {file.filename}")
         # The largest first, so that it does not come last and alone.
