@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
+import shutil
 import venv
 from pathlib import Path
 
 import pytest
+from tests.features.install.test_like_pip import project_files
 from tests.node.nodes import dpip
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.features.install.decision import check_options
+from dpip.features.install.decision import check_environment, check_options
+from dpip.features.install.environment import PipFacts, PythonFacts
 from dpip.features.install.options import LeftToPip, parse_arguments, with_settings
+from dpip.node.deleted_files import WHY_DELETED
 
 
 @pytest.mark.parametrize(
@@ -41,6 +46,77 @@ def test_only_known_options_are_handled(line: str, settings: dict[str, str], rea
             check()
     else:
         check()
+
+
+@pytest.mark.parametrize(
+    ("version", "is_known"),
+    [("22.3.1", False), ("23.0", True), ("26.3.9", True), ("26.4.dev0", False), ("26.10", False)],
+)
+def test_only_the_pips_that_were_compared_are_handled(version: str, *, is_known: bool) -> None:
+    pip = PipFacts(version, "", "", [], {}, [], [], "")
+    python = PythonFacts("", (3, 12, 0), "", [], {}, None, None, pip)
+    refusal = pytest.raises(LeftToPip, match=f"does not know pip {version}")
+    with contextlib.nullcontext() if is_known else refusal:
+        check_environment(parse_arguments(["download", "lamp"]), python, pip)
+
+
+class Installs:
+    """Runs `dpip install` through a node, for an environment without pip, as from `uv venv`."""
+
+    def __init__(self, folder: Path, index: FixtureIndex) -> None:
+        self._venv = folder / "venv"
+        self._variables = {"VIRTUAL_ENV": str(self._venv), "DPIP_PORT": "0"}
+        self._variables |= dict.fromkeys(("PIP_INDEX_URL", "DPIP_INDEX_URL"), index.url)
+
+    def again(self, *words: str) -> str:
+        """Return the output of an install into the environment as it is."""
+        done = dpip("install", "-v", *words, **self._variables)
+        assert done.returncode == 0, done.stderr
+        return done.stdout + done.stderr
+
+    def without_pip(self, *words: str) -> str:
+        """Return the output of an install into a new environment, which dpip must do itself."""
+        shutil.rmtree(self._venv, ignore_errors=True)
+        venv.create(self._venv, symlinks=True)
+        output = self.again(*words)
+        assert "dpip has done the job" in output, output
+        return output
+
+
+@pytest.mark.process
+def test_a_file_that_is_named_by_its_hash_installs_after_its_index_has_deleted_it(
+    tmp_path: Path,
+) -> None:
+    lamp, hashed, lock = wheel("lamp", "1.0"), tmp_path / "hashed.txt", tmp_path / "pylock.toml"
+    with FixtureIndex() as index:
+        index.add("lamp", lamp, wheel("lamp", "2.0"))
+        url, installs = f"{index.origin}/packages/{lamp.filename}", Installs(tmp_path, index)
+        hashed.write_text(f"lamp==1.0 --hash=sha256:{lamp.sha256}")
+        lock.write_text(
+            'lock-version = "1.0"\ncreated-by = "hand"\n[[packages]]\nname = "lamp"\n'
+            f'version = "1.0"\nwheels = [{{url = "{url}", hashes = {{sha256 = "{lamp.sha256}"}}}}]'
+        )
+        assert WHY_DELETED not in installs.without_pip("-r", str(hashed))
+        index.projects["lamp"].remove(lamp)
+        for words in (["-r", str(hashed)], ["-r", str(lock)]):
+            assert WHY_DELETED in installs.without_pip(*words)
+        assert "installed lamp-1.0" in installs.without_pip(f"lamp @ {url}#sha256={lamp.sha256}")
+
+
+@pytest.mark.process
+def test_pip_replaces_an_editable_project_that_dpip_has_installed(tmp_path: Path) -> None:
+    (tmp_path / "room").mkdir()
+    for name, data in project_files(wheel("room", "1.0", requires=["lamp"])).items():
+        (tmp_path / "room" / name).write_bytes(data)
+    words = ["-e", str(tmp_path / "room"), "--no-build-isolation"]
+    with FixtureIndex() as index:
+        index.add("lamp", wheel("lamp", "1.0"))
+        installs = Installs(tmp_path, index)
+        assert "Successfully installed lamp-1.0 room-1.0" in installs.without_pip(*words)
+        output = installs.again(*words)
+    assert "pip does the job: a project from a path or a URL is installed already" in output
+    assert "Successfully uninstalled room-1.0" in output
+    assert "Successfully installed room-1.0" in output
 
 
 @pytest.mark.process
