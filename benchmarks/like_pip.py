@@ -1,11 +1,13 @@
 """Whether dpip's own way gives pip's result for public projects, on the index that pip uses.
 
     python -m benchmarks.like_pip [--cases poetry,FILE] [--pips pip,old-pip] [--wheels 200]
+                                  [--python PATH]
 
 First the files that dpip would choose are compared with those of `pip install --dry-run`; where it
 would leave the job to pip, the reason is printed. Then the wheels that the projects use most are
 installed one by one in both ways, and compared file for file. The exit code is 1 if anything
 differs. This measures no time, and needs no node. Source archives are built, as by pip.
+Most of the projects need Python 3.12, and the oldest pip needs 3.11 or earlier.
 """
 
 from __future__ import annotations
@@ -97,16 +99,18 @@ def main() -> int:
     parser.add_argument("--cases", default=",".join(PROJECTS))
     parser.add_argument("--pips", default="pip")
     parser.add_argument("--wheels", type=int, default=200)
+    parser.add_argument("--python", default=sys.executable, help="that of the environment")
     parser.add_argument("--recording", type=Path, default=RECORDING)
     args, is_same = parser.parse_args(), True
     with live(args.recording) as bench:
         cases = list(bench.requirements(args.cases))
         for pip in args.pips.split(","):
             with tempfile.TemporaryDirectory() as folder:
-                sides, used = Sides(Path(folder), pip), Counter[str]()
+                sides, used = Sides(Path(folder), pip, python=args.python), Counter[str]()
+                # Metadata, bytecode and builds are kept for the next pip, and the next run.
                 sides.environ = bench.environ | {
-                    "DPIP_HOME": folder,
-                    "PIP_CACHE_DIR": f"{folder}/pip",
+                    "DPIP_HOME": str(args.recording / "home"),
+                    "PIP_CACHE_DIR": str(args.recording / "pip"),
                 }
                 with sides:
                     is_same &= compare_choices(sides, cases, used)

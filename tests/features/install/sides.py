@@ -17,9 +17,11 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import venv
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import NamedTuple, Self
 from unittest.mock import patch
 
@@ -27,6 +29,8 @@ from tests import programs
 
 from dpip.base.http.pip_config import pip_of
 from dpip.features.install import commands
+from dpip.features.install.environment import PipCommand, PythonFacts, PythonProbe
+from dpip.features.install.options import FOR_TAGS, PipOptions
 from dpip.resolver.bootstrap import wheel_install
 
 PIPS = ("pip", "old-pip")
@@ -53,6 +57,16 @@ for line in sys.stdin:
             os._exit(code)
     print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), flush=True)
 """
+_WITHOUT_REFERENCES = """
+import importlib.util, marshal, sys
+def plain(data):
+    is_own = data.startswith(importlib.util.MAGIC_NUMBER)
+    return data[:16] + marshal.dumps(marshal.loads(data[16:]), 2) if is_own else data
+files = marshal.load(sys.stdin.buffer)
+marshal.dump([plain(data) for data in files], sys.stdout.buffer, 2)
+"""
+"""Rewrites bytecode in version 2 of the format. That has no references, which depend on what else
+the compiling process had in memory. Only the Python that has written bytecode can load it."""
 _CLOSING = re.compile(r"Successfully (?:installed|downloaded) (.*)")
 _WARNINGS = re.compile(
     r"does not provide the extra.*|yanked version: '[^']*'|Reason for being yanked.*"
@@ -74,7 +88,9 @@ class Outcome(NamedTuple):
 
 
 class Sides:
-    def __init__(self, folder: Path, pip: str, name: str = "venv") -> None:
+    def __init__(
+        self, folder: Path, pip: str, name: str = "venv", python: str = sys.executable
+    ) -> None:
         self.folder, self.prefix = folder, folder / name
         self.python = self.prefix / "bin" / "python"
         self._pip = programs.directory() / pip / "bin" / "python"
@@ -90,6 +106,12 @@ class Sides:
         self.installed: Sequence[Path] = ()
         """The wheels that the environment has before each command."""
         self._ignored = ""
+        self._facts: dict[str, PythonFacts] = {}
+        if python == sys.executable:
+            venv.create(self.prefix, symlinks=True)
+        else:
+            subprocess.run([python, "-m", "venv", "--without-pip", self.prefix], check=True)
+        self._empty = set(self.prefix.rglob("*"))
         self.reset()
 
     def __enter__(self) -> Self:
@@ -105,9 +127,6 @@ class Sides:
         self._server.communicate()
 
     def reset(self) -> None:
-        if not self.prefix.exists():
-            venv.create(self.prefix, symlinks=True)
-            self._empty = set(self.prefix.rglob("*"))
         for path in sorted(set(self.prefix.rglob("*")) - self._empty, reverse=True):
             path.rmdir() if path.is_dir() else path.unlink()
         shutil.rmtree(self.folder / "saved", ignore_errors=True)
@@ -135,10 +154,20 @@ class Sides:
             contextlib.redirect_stdout(io.StringIO()) as output,
             contextlib.redirect_stderr(output),
             patch.object(commands, "run_pip", return_value=0),
+            patch.object(commands, "PythonProbe", self._probe),
         ):
             code = commands.run(command, environ)
         reason = output.getvalue().partition("pip does the job: ")[2].strip()
         return Outcome(code, output.getvalue(), self.files(), reason)
+
+    def _probe(
+        self, command: PipCommand, options: PipOptions, environ: Mapping[str, str]
+    ) -> SimpleNamespace:
+        """Ask the Python each question only once: that would be most of the time of a command."""
+        question = repr([*map(options.values, FOR_TAGS), environ])
+        if question not in self._facts:
+            self._facts[question] = PythonProbe(command, options, environ).answer()
+        return SimpleNamespace(answer=lambda: self._facts[question])
 
     def compare(self, *words: str, ignored: str = "", **variables: str) -> Outcome:
         """Assert that dpip leaves what pip leaves, or changes nothing. Returns dpip's outcome.
@@ -167,12 +196,31 @@ class Sides:
     def files(self) -> dict[str, object]:
         """Return mode and content of all in the environment and in `saved`, but for INSTALLER."""
         ignored = b"|".join(map(re.escape, filter(None, [b"/INSTALLER", self._ignored.encode()])))
-        paths = [*self.prefix.rglob("*"), *self.folder.glob("saved/*")]
+        listed = [*self.prefix.rglob("*"), *self.folder.glob("saved/*")]
+        paths = [path for path in listed if not re.search(ignored, bytes(path))]
+        contents = {path: _content(path, ignored) for path in paths}
+        contents |= self._bytecode([x for x in paths if x.suffix == ".pyc" and _source(x).exists()])
         return {
-            str(path.relative_to(self.folder)): (oct(path.lstat().st_mode), _content(path, ignored))
-            for path in paths
-            if not re.search(ignored, bytes(path))
+            str(path.relative_to(self.folder)): (oct(path.lstat().st_mode), content)
+            for path, content in contents.items()
         }
+
+    def _bytecode(self, paths: Sequence[Path]) -> dict[Path, object]:
+        """Return what must be the same in files of bytecode."""
+        if not paths:
+            return {}
+        files = marshal.dumps([path.read_bytes() for path in paths], 2)
+        output = subprocess.check_output([self.python, "-ISc", _WITHOUT_REFERENCES], input=files)
+        found: dict[Path, object] = {}
+        for path, data in zip(paths, marshal.loads(output), strict=True):
+            is_current = data[8:12] == int(_source(path).stat().st_mtime).to_bytes(4, "little")
+            # With flags, the header has a hash in place of the time.
+            found[path] = data[:8], data[8:12] if data[4] else is_current, data[12:]
+        return found
+
+
+def _source(bytecode: Path) -> Path:
+    return bytecode.parent.with_name(f"{bytecode.name.rsplit('.', 2)[0]}.py")
 
 
 def _content(path: Path, ignored: bytes) -> object:
@@ -181,13 +229,4 @@ def _content(path: Path, ignored: bytes) -> object:
     data = path.read_bytes()
     if path.name == "RECORD":
         return [row for row in data.splitlines(keepends=True) if not re.search(ignored, row)]
-    source = path.parent.with_name(f"{path.name.rsplit('.', 2)[0]}.py")
-    if path.suffix != ".pyc" or not source.exists() or b".cpython-3" not in bytes(path):
-        return data
-    with contextlib.suppress(ValueError, EOFError):
-        code = marshal.loads(data[16:])
-        is_current = data[8:12] == int(source.stat().st_mtime).to_bytes(4, "little")
-        # With flags, the header has a hash in place of the time. Version 2 has no references,
-        # which depend on what else the compiling process had in memory.
-        return data[:8], data[8:12] if data[4] else is_current, data[12:16], marshal.dumps(code, 2)
     return data
