@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import venv
 from pathlib import Path
 
 import pytest
+from tests.attacks.uploading import upload
 from tests.features.install.test_like_pip import project_files
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.features.install.decision import check_environment, check_options
@@ -101,6 +103,19 @@ def test_a_file_that_is_named_by_its_hash_installs_after_its_index_has_deleted_i
         for words in (["-r", str(hashed)], ["-r", str(lock)]):
             assert WHY_DELETED in installs.without_pip(*words)
         assert "installed lamp-1.0" in installs.without_pip(f"lamp @ {url}#sha256={lamp.sha256}")
+
+
+@pytest.mark.process
+def test_a_home_with_private_packages_takes_the_fast_way(tmp_path: Path) -> None:
+    home = Path(os.environ["DPIP_HOME"])
+    with FixtureIndex() as index, node(home, "--index-url", index.url) as running:
+        index.add("lamp", wheel("lamp", "1.0"))
+        token = dpip("private", "token", "add", "ci").stdout.strip()
+        assert upload(running, token, wheel("room", "1.0", requires=["lamp"])) == 200
+        index.add("room", wheel("room", "9.0"))  # a stranger's
+        asked = index.count("/simple/room/")
+        assert "installed lamp-1.0 room-1.0" in Installs(tmp_path, index).without_pip("room")
+        assert index.count("/simple/room/") == asked
 
 
 @pytest.mark.process
