@@ -80,6 +80,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """URLs with the credentials for their hosts, besides those in `indexes`."""
     commits: tuple[tuple[str, str], ...] = ()
     """URLs of repositories, each with the commit to read in place of its revision."""
+    whole_up_to: int = 0
+    """Wheels up to this many bytes that have no metadata file are read whole, and kept."""
 
 
 class Resolver:
@@ -246,6 +248,7 @@ class Resolver:
             offline=self.config.offline,
             refresh=self.config.refresh,
             keep_builds=not self.config.builds,
+            whole_up_to=self.config.whole_up_to,
         )
 
     @cached_property

@@ -150,6 +150,16 @@ def test_a_lock_file_needs_no_page(tmp_path: Path, index: FixtureIndex) -> None:
     assert index.count("/simple/") == 0
 
 
+def test_a_wheel_without_a_metadata_file_is_requested_only_once(
+    sides: Sides, index: FixtureIndex
+) -> None:
+    index.switches.metadata = False
+    large = wheel("desk", "1.0", files={"desk/wood.bin": os.urandom(2**18)})
+    index.add("desk", large)
+    assert not sides.by_dpip("install", "desk").left_to_pip
+    assert index.count(f"/packages/{large.filename}") == 1
+
+
 def test_download_for_another_platform(sides: Sides, index: FixtureIndex) -> None:
     plain = wheel("bulb", "2.0")
     for tags in ("cp312-cp312-win_amd64", "cp310-abi3-win_amd64", "cp312-cp312-win32"):

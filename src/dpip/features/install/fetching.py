@@ -42,6 +42,9 @@ if TYPE_CHECKING:
 
 PIP_TIMEOUT = "15"
 """pip's default, in seconds."""
+WHOLE_UP_TO = 16 * 2**20
+"""Bytes. Nearly each wheel whose metadata is read gets installed, so ranges would only add
+requests. Larger ones are still read by ranges, because a version may be dropped."""
 
 
 def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Progress:
@@ -101,8 +104,9 @@ class PipFetcher:
         )  # fmt: skip
         # Each index is asked by name, see `page_key`. As with pip, it must confirm each page.
         config = IndexConfig(
-            (), tuple(links), refresh=True, proxy=ProxyKind.FILTER, may_build=False
-        )
+            (), tuple(links), refresh=True, proxy=ProxyKind.FILTER, may_build=False,
+            whole_up_to=WHOLE_UP_TO,
+        )  # fmt: skip
         cache = ResolveCache(Home(home).resolver_cache / FILE_NAME, warn=lambda _line: None)
         self._resolving = progress(options, "resolving")
         self._resolver = Resolver(

@@ -134,7 +134,8 @@ class MetadataReader:
 
     `builder` returns the reader of source archives, which is slow to import. Without `keep_builds`,
     nothing about source archives is read from the cache or written to it: a build with options
-    such as --config-settings may find other dependencies than a plain one.
+    such as --config-settings may find other dependencies than a plain one. A wheel of at most
+    `whole_up_to` bytes is downloaded, and not read by ranges.
     """
 
     def __init__(
@@ -148,7 +149,9 @@ class MetadataReader:
         offline: bool = False,
         refresh: bool = False,
         keep_builds: bool = True,
+        whole_up_to: int = 0,
     ) -> None:
+        self._whole_up_to = whole_up_to
         self._keep_builds = keep_builds
         self._transport = transport
         self._cache = cache
@@ -227,6 +230,10 @@ class MetadataReader:
             except BadMetadata:
                 # It is no metadata, or that of another release. The wheel itself may be fine.
                 self._metadata_files.record_mismatch(_host(file.url))
+        # Without a hash, the download would not be found again.
+        if file.sha256 and file.size and file.size <= self._whole_up_to:
+            path, _ = self._downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
+            return identified(wheel_metadata(path, file.filename), file)
         return identified(self._by_ranges(file), file)
 
     # -- the metadata file
