@@ -150,6 +150,16 @@ def test_a_lock_file_needs_no_page(tmp_path: Path, index: FixtureIndex) -> None:
     assert index.count("/simple/") == 0
 
 
+def test_a_wheel_without_a_metadata_file_is_requested_only_once(
+    sides: Sides, index: FixtureIndex
+) -> None:
+    index.switches.metadata = False
+    large = wheel("desk", "1.0", files={"desk/wood.bin": os.urandom(2**18)})
+    index.add("desk", large)
+    assert not sides.by_dpip("install", "desk").left_to_pip
+    assert index.count(f"/packages/{large.filename}") == 1
+
+
 def test_download_for_another_platform(sides: Sides, index: FixtureIndex) -> None:
     plain = wheel("bulb", "2.0")
     for tags in ("cp312-cp312-win_amd64", "cp310-abi3-win_amd64", "cp312-cp312-win32"):
@@ -171,6 +181,18 @@ def test_settings_in_files_and_a_folder_of_links(sides: Sides) -> None:
     assert "new-in-pip" in sides.compare("install", "bulb", PIP_CONFIG_FILE=str(path)).left_to_pip
 
 
+@pytest.mark.parametrize("option", ["--index-url={}", "--find-links={}bulb/"])
+def test_a_page_of_a_type_that_pip_does_not_read_is_left_to_it(
+    sides: Sides, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch, option: str
+) -> None:
+    index.switches.json = False
+    _, body = index.page("bulb")
+    monkeypatch.setattr(index, "page", lambda _name: ("application/xhtml+xml", body))
+    words = ["install", "bulb", option.format(index.url), *["--no-index"] * ("links" in option)]
+    assert "Content-Type" in sides.compare(*words).left_to_pip
+    assert sides.by_pip(*words).code == 1
+
+
 def test_pip_builds_a_project_and_a_source_archive(sides: Sides, index: FixtureIndex) -> None:
     index.add("wire", source_archive("wire-1.0", wheel("wire", "1.0", requires=["bulb<2"])))
     room = wheel("room", "1.0", requires=['wire ; extra == "lit"'], extras=["lit"])
@@ -190,6 +212,19 @@ def test_a_version_that_pip_drops_can_leave_a_trace(sides: Sides, index: Fixture
     index.add("room", wheel("room", "1.0", requires=["desk<2"]))
     assert "order of pip's work" in sides.compare("install", "desk", "room").left_to_pip
     assert not sides.compare("install", "room").left_to_pip
+
+
+@pytest.mark.parametrize(("pip", "is_certain"), [("pip", True), ("old-pip", False)])
+def test_only_newer_pips_apply_a_cap_with_extras_from_the_start(
+    tmp_path: Path, index: FixtureIndex, pip: str, *, is_certain: bool
+) -> None:
+    """An old pip may pin desk 2.0 for `room` at first, and keep the bulb that it has asked for."""
+    old = wheel("desk", "1.0", requires=["bulb"], extras=["oak"])
+    index.add("desk", old, wheel("desk", "2.0", requires=["bulb<2"], extras=["oak"]))
+    index.add("room", wheel("room", "1.0", requires=["desk"]))
+    with Sides(tmp_path, pip) as sides:
+        done = sides.compare("install", "room", "desk[oak]<2", "-i", index.url)
+    assert (not done.left_to_pip) == is_certain
 
 
 def test_a_release_that_requires_what_is_not_there_is_passed_over(

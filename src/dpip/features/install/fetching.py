@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from dpip import __version__
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.http.connection_settings import from_environment
+from dpip.base.http.errors import BadAnswer
 from dpip.base.http.transport import Transport
 from dpip.base.http.urls import local_path
 from dpip.base.threads import in_parallel
@@ -24,13 +25,14 @@ from dpip.cli.output import Progress
 from dpip.features.install.options import LeftToPip
 from dpip.home import Home
 from dpip.resolver import IndexConfig, Pin, ProxyKind, ResolveCache, Resolver
-from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of
+from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of, is_standard_page
 from dpip.resolver.search.facts import FactRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
+    from dpip.base.http.transport import Request, Response
     from dpip.features.install.environment import PipFacts
     from dpip.features.install.options import PipOptions
     from dpip.resolver.installing import PipChoice, PipRequest
@@ -40,12 +42,34 @@ if TYPE_CHECKING:
 
 PIP_TIMEOUT = "15"
 """pip's default, in seconds."""
+WHOLE_UP_TO = 16 * 2**20
+"""Bytes. Nearly each wheel whose metadata is read gets installed, so ranges would only add
+requests. Larger ones are still read by ranges, because a version may be dropped."""
 
 
 def progress(options: PipOptions, label: str, *, is_bytes: bool = False) -> Progress:
     """Return a progress line, which only a terminal shows."""
     is_off = options.verbosity < 0 or options.get("progress-bar") == "off"
     return Progress(label, unit="B" if is_bytes else "", quiet=is_off)
+
+
+class DownloadedFile(NamedTuple):
+    """A file that has been verified."""
+
+    path: Path
+    sha256: str
+
+
+class _PipTransport(Transport):
+    """Refuses the pages that pip passes over for their type, and the resolver would read."""
+
+    def send(self, request: Request) -> Response:
+        response = super().send(request)
+        is_page = response.status == 200 and "text/html" in request.headers.get("Accept", "")
+        if is_page and not is_standard_page(response.headers.get("content-type", "")):
+            response.close()
+            raise BadAnswer("a page has a Content-Type that pip does not read")
+        return response
 
 
 class PipFetcher:
@@ -74,14 +98,15 @@ class PipFetcher:
             client_certificate=options.get("client-cert"),
             trusted_hosts=tuple(options.values("trusted-host")),
         )
-        transport = Transport(
+        transport = _PipTransport(
             indexes, connection, timeout=float(options.get("timeout", PIP_TIMEOUT)), attempts=1,
             use_keyring=False, user_agent=f"pip/{pip.version} dpip/{__version__}",
         )  # fmt: skip
         # Each index is asked by name, see `page_key`. As with pip, it must confirm each page.
         config = IndexConfig(
-            (), tuple(links), refresh=True, proxy=ProxyKind.FILTER, may_build=False
-        )
+            (), tuple(links), refresh=True, proxy=ProxyKind.FILTER, may_build=False,
+            whole_up_to=WHOLE_UP_TO,
+        )  # fmt: skip
         cache = ResolveCache(Home(home).resolver_cache / FILE_NAME, warn=lambda _line: None)
         self._resolving = progress(options, "resolving")
         self._resolver = Resolver(
@@ -114,8 +139,8 @@ class PipFetcher:
 
     def download(
         self, choices: Sequence[PipChoice], folder: Path, *, have: Path | None = None
-    ) -> dict[str, tuple[Path, str]]:
-        """Download and verify the files of choices; return path and SHA-256 by project.
+    ) -> dict[str, DownloadedFile]:
+        """Download and verify the files of choices; return them by project.
 
         Those that are in the folder `have` already stay there.
         """
@@ -123,11 +148,11 @@ class PipFetcher:
         found, pins = {}, []
         for choice, file in zip(choices, files, strict=True):
             name, sha256 = choice.record.name, file.sha256 or ""
-            found[name] = folder / file.filename, sha256
+            found[name] = DownloadedFile(folder / file.filename, sha256)
             if have is None or not (have / file.filename).exists():
                 pins.append(Pin(name, choice.record.version, file, (file,), choice.record, file))
             elif hash_of(have / file.filename) == sha256:
-                found[name] = have / file.filename, sha256
+                found[name] = DownloadedFile(have / file.filename, sha256)
             else:
                 raise LeftToPip(f"the folder has another {file.filename}")
         # The largest first, so that it does not come last and alone.
