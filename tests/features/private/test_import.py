@@ -16,7 +16,8 @@ from typing import Any
 
 import pytest
 from filelock import FileLock
-from starlette.responses import HTMLResponse
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, JSONResponse, Response
 from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.office import dpip as in_home
 from tests.node.nodes import dpip
@@ -68,7 +69,8 @@ async def run_import(
         def yank(filename: str, reason: str) -> None:
             private.yank(filename, reason, "root")
 
-        target = ImportTarget(private, node.stored.contents.files.scratch, 2**20, accept, yank)
+        scratch, extends = node.stored.contents.files.scratch, node.index.routes().extends
+        target = ImportTarget(private, scratch, 2**20, accept, yank, extends)
         results = await PackageImporter(source, target, lambda *_: None).run(
             await choose_projects(source, patterns)
         )
@@ -306,6 +308,38 @@ async def test_a_wrong_source_is_explained(office: Office) -> None:
             assert "hunter" not in output
 
 
+@in_office()
+async def test_nothing_that_devpi_mirrors_is_imported(office: Office) -> None:
+    patch = wheel("demo", "1.0+acme1")
+    files = {f"/acme/prod/+f/{patch.filename}": patch, f"/root/pypi/+f/{GOOD.filename}": GOOD}
+    indexes = {
+        "/acme/prod": {"type": "stage", "bases": ["root/pypi"], "projects": ["demo"]},
+        "/root/pypi": {"type": "mirror"},
+    }
+    asked = []
+
+    async def devpi(scope: Any, receive: Any, send: Any) -> None:
+        path, agent = scope["path"], Request(scope).headers["user-agent"]
+        asked.append(path)
+        response: Response = HTMLResponse('<a href="demo/">demo</a><a href="flask/">flask</a>')
+        if path in indexes and " pip/" not in f" {agent}":
+            response = JSONResponse({"result": indexes[path]})
+        elif path in files:
+            response = Response(files[path].content)
+        elif path.endswith("/demo/"):
+            links = (f'<a href="{at}">{file.filename}</a>' for at, file in files.items())
+            response = HTMLResponse("".join(links))
+        response.headers["X-Devpi-Api-Version"] = "2"
+        await response(scope, receive, send)
+
+    url = f"{await office.listen(devpi)}/acme/prod/+simple/"
+    assert (await in_home(office, "server", "private", "extend", "demo"))[0] == 0
+    office.server.index.routes.reload()
+    results = await run_import(office.server, url)
+    assert {name: each.imported for name, each in results.items()} == {"demo": [patch.filename]}
+    assert not any(path.startswith("/root/pypi/+f/") for path in asked)
+
+
 def inheriting_index(devpi: Server) -> str:
     """Create an empty index that inherits from the company's and from a mirror; return its path."""
     headers = {"Content-Type": "application/json", "Accept": "application/json"}
@@ -331,6 +365,7 @@ def test_the_command_imports_from_a_real_server(program: str, tmp_path: Path) ->
         assert f"Would import {len(COMPANY_WHEELS)} files\n" in tried.stdout, tried.stderr
         done = dpip("private", "import", url, "--json", DPIP_PORT="0")
     assert (done.returncode, done.stderr) == (0, ""), "each file has a hash and a date"
+    assert "starting +simple" not in (tmp_path / program / "log").read_text(), "lists mirrors too"
     assert json.loads(done.stdout)["complete"]
     listed = json.loads(dpip("private", "list", "--json").stdout)
     assert {row["filename"] for row in listed} == {each.filename for each in COMPANY_WHEELS}

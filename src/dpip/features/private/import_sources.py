@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from dpip import __version__
 from dpip.base.errors import UsageError
 from dpip.base.http.async_transport import AsyncTransport
 from dpip.base.http.pip_config import connection_settings
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
 
 MAX_DEVPI_INDEXES = 100
 MAX_DEVPI_ANSWER = 2**24
+_DEVPI_HEADERS = {"Accept": "application/json", "User-Agent": f"dpip/{__version__}"}
+"""devpi describes an index only to clients that it does not take for installers."""
 _SUFFIXES = (".whl", *SDIST_SUFFIXES)
 _CHECK_URL = "use the URL that pip takes as --index-url; it often ends in /simple/"
 _TRY_AGAIN = "run the import again later"
@@ -63,6 +66,10 @@ class ImportSource(Protocol):
 
     def open(self, file: File) -> contextlib.AbstractAsyncContextManager[Content]:
         """Open one of these files."""
+        ...
+
+    def is_mirrored(self, file: File) -> bool:
+        """Return whether the source is known to have one of these files from a public index."""
         ...
 
 
@@ -117,6 +124,11 @@ class FolderSource:
             if first.hashes != hashes:
                 raise UsageError(f"{first.url} and {file.url} differ", hint="remove one of them")
         return list(found.values())
+
+    def is_mirrored(self, file: File) -> bool:
+        """Return False: a folder does not tell."""
+        del file
+        return False
 
     def _check_link(self, file: File) -> None:
         """Whoever may write the folder must not have the importer's other files published."""
@@ -174,6 +186,7 @@ class IndexSource:
     def __init__(self, root: str, transport: AsyncTransport, max_page_size: int) -> None:
         self.name = root
         self._transport = transport
+        self._mirrors: list[str] = []
         self._client = IndexClient(
             root, transport=transport, max_page_size=max_page_size, own_pages_only=True
         )
@@ -206,6 +219,10 @@ class IndexSource:
             if not isinstance(error, AccessDenied):
                 error.hint = _TRY_AGAIN
             raise
+
+    def is_mirrored(self, file: File) -> bool:
+        """Return whether a file is in one of the mirrors of devpi that `names` has come across."""
+        return file.url.startswith(tuple(self._mirrors))
 
     @contextlib.contextmanager
     def _explaining_errors(self) -> Iterator[None]:
@@ -245,7 +262,9 @@ class IndexSource:
                 return None
             if index is None or len(waiting) > MAX_DEVPI_INDEXES:
                 raise UsageError(f"cannot read {url}, which {self.name} inherits from")
-            if index.type != "mirror":
+            if index.type == "mirror":
+                self._mirrors.append(f"{url}/")
+            else:
                 projects += index.projects
                 bases = dict.fromkeys(f"{server}/{quote(base)}" for base in index.bases)
                 waiting.extend([base for base in bases if base not in waiting])
@@ -258,7 +277,7 @@ class IndexSource:
 
     async def _ask_devpi(self, url: str) -> _DevpiIndex | None:
         answer = bytearray()
-        async with ask(self._transport, url, {"Accept": "application/json"}) as response:
+        async with ask(self._transport, url, _DEVPI_HEADERS) as response:
             if "x-devpi-api-version" not in response.headers:
                 return None
             async for chunk in body(response, url):

@@ -80,6 +80,7 @@ class ImportTarget:
     """The home that receives the packages. `accept` and `yank` let its node make the change.
 
     `accept` returns the names of the files that it has left out, because upstream has them.
+    `extends` says whether the files of a project will stand beside upstream's.
     """
 
     private: PrivatePackages
@@ -87,6 +88,7 @@ class ImportTarget:
     max_file_size: int
     accept: Callable[[str, list[ImportedFile]], list[str]]
     yank: Callable[[str, str], None]
+    extends: Callable[[str], bool]
 
 
 @contextlib.contextmanager
@@ -184,6 +186,11 @@ class PackageImporter:
         async with self._slots:
             with _noting_problem(result):
                 listed = {file.filename: file for file in await self._source.files(result.name)}
+        if self._target.extends(result.name):
+            # Beside a patch, devpi lists all of upstream's releases, which may be gigabytes.
+            listed = {
+                name: one for name, one in listed.items() if not self._source.is_mirrored(one)
+            }
         ours = self._target.private.released(result.name)
         spellings = {release_key(name): ours[name] for name in ours.keys() - listed.keys()}
         changed_here = self._target.private.changed_files(result.name)

@@ -89,9 +89,14 @@ async def _import(
         def yank(filename: str, reason: str) -> None:
             changes.change(home, yank_upload, filename=filename, reason=reason, user=user)
 
+        routes = databases.routes()
+
+        def extends(name: str) -> bool:
+            return routes.extends(name) or (name in public and args.if_public == "extend")
+
         scratch = databases.home.partial_downloads.absolute()
         target = ImportTarget(
-            PrivatePackages(databases.state), scratch, config.max_file_size, accept, yank
+            PrivatePackages(databases.state), scratch, config.max_file_size, accept, yank, extends
         )
         with Progress("importing files") as progress:
             results = await PackageImporter(source, target, progress.show).run(
