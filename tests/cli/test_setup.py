@@ -331,6 +331,22 @@ def test_an_older_uv_works_as_before_and_doctor_says_so(user: Path) -> None:
     assert in_new_shell("uv", "lock", "--no-config").returncode == 0
 
 
+@pytest.mark.parametrize("way", ["variables", "file"])
+def test_a_setup_outlasts_a_membership(user: Path, tmp_path: Path, way: str) -> None:
+    home = tmp_path / "server"
+    with FixtureIndex() as other, node(home, "--index-url", other.url, port=0):
+        invitation = dpip("invite", "--home", str(home)).stdout.strip()
+        assert dpip("setup", "--uv", way).returncode == 0
+        before = files(user / ".config")
+        joined = dpip("join", invitation).stdout
+        left = dpip("leave").stdout
+    assert f"changed: {user}/.config/uv/uv.toml" in joined
+    assert "dpip config set index_url" in joined
+    assert files(user / ".config") == before
+    for said in (joined, left):
+        assert (f"run `. {user}/.config/uv/dpip.sh`" in said) == (way == "variables")
+
+
 def test_a_script_is_told_what_to_type(user: Path) -> None:
     command = json.loads(dpip("setup", "--json").stdout)["uv"]["command"]
     assert f"first run `{command}`" in dpip("setup").stdout

@@ -19,6 +19,8 @@ NEEDS = '[project]\nname = "shop"\ndependencies = ["Acme_Tool>1", "flask"]\n'
 INDEX = f'[[tool.uv.index]]\nname = "team"\nurl = "{INVITATION.private_url}"\n'
 LOCK = '[[package]]\nname = "acme-tool"\nsource = {registry = "https://public.example/simple"}'
 
+GIVEN_BACK = f'[[package]]\nname = "flask"\nsource = {{registry = "{INVITATION.private_url}"}}'
+
 
 def settings_of_uv(home: Path, text: str) -> dict[str, str]:
     (home / "uv").mkdir()
@@ -50,6 +52,8 @@ def test_poetry_gets_the_login_and_a_file_that_cannot_take_it_is_left(tmp_path: 
         (NEEDS + '[tool.uv.sources]\nacme-tool = {path = "tool"}', "", True, ""),
         (NEEDS, "", True, "no index is named for the team's acme-tool"),
         (NEEDS + INDEX, LOCK, True, "from another index"),
+        (NEEDS + INDEX, GIVEN_BACK, True, "uv lock --upgrade-package flask"),
+        (NEEDS + INDEX, GIVEN_BACK.replace("flask", "acme-tool"), True, ""),
         (NEEDS + INDEX, "", False, "no login"),
         (f'{NEEDS}[tool.uv]\nindex-strategy = "unsafe-best-match"\n{INDEX}', "", True, "strategy"),
     ],

@@ -216,7 +216,8 @@ def about_open_shells(restored: Iterable[str]) -> list[str]:
     """Return a line about the variables that shells keep, if their script was restored."""
     if not any(Path(name).name == shell_files.SCRIPT_NAME for name in restored):
         return []
-    return [f"note: in shells that are open, uv asks the node until `unset {PROXY_VARIABLE}`"]
+    # It stops if the variables name an index that was in uv.toml, such as a team's.
+    return [f"note: in open shells, uv stops or asks the node until `unset {PROXY_VARIABLE}`"]
 
 
 def _public_hosts(config: Settings) -> PublicHosts:

@@ -21,7 +21,7 @@ from dpip import settings
 from dpip.base.config_lines import restore
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.addresses import is_loopback
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.base.units import format_days
 from dpip.cache.upstream_index import upstream_of
@@ -29,7 +29,8 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import control
-from dpip.client.setup import read, write
+from dpip.client.project_indexes import uv_file
+from dpip.client.setup import current_uv_way, read, write
 from dpip.features.guard.guarantees import gap_lines
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.private.commands import add_token, period
@@ -127,7 +128,7 @@ def _join(args: argparse.Namespace) -> Result:
     wants_setup = not (args.no_setup or (record.port and "user" in record.files.values()))
     if wants_setup:
         setup.set_up(loaded, record, dry_run=True)
-    has_same_index = index_id(index_root(upstream_of(loaded).index_url) or "") == answer.index
+    own_index = upstream_of(loaded).index_url
     with Databases(loaded.home) as databases:
         rules = keep_rules(Teams(databases.state), invitation, answer, confirmed_at)
         overridden = databases.state.overridden()
@@ -147,13 +148,19 @@ def _join(args: argparse.Namespace) -> Result:
         lines += setup.describe(done, dry_run=False)
     elif not args.no_setup:
         # The tools were set up before. They still need the login, or that of a new invitation.
-        setup.set_up(settings.load(), record, as_service=False)
-    if not args.no_setup:
+        done = setup.set_up(settings.load(), record, as_service=False)
+        # How the node is started has not changed.
+        lines += setup.describe({k: v for k, v in done.items() if k != "service"}, dry_run=False)
+    if done and invitation.token in read(uv_file("user", Path(), os.environ)):
         lines.append("uv's settings now have the token of the invitation: do not share that file.")
     lines.append(f"For private packages in a project, name this index: {invitation.private_url}")
     lines += gap_lines()
-    if answer.index and not has_same_index:
-        lines.append("The team's node uses another index, so public pages come from your own.")
+    if answer.index and answer.index != index_id(index_root(own_index) or ""):
+        lines.append(
+            "The team's node uses another index, so public packages still come from"
+            f" {without_credentials(own_index)}. Before that is switched off, name the team's"
+            " upstream: dpip config set index_url URL"
+        )
     lines.append(
         "The team's node sees this machine's name and address, and which packages you ask for. It"
         " can also ask in which folders a package is installed."
@@ -222,13 +229,19 @@ def _summary(rules: TeamRules) -> str:
     return ", ".join(parts) or "none yet"
 
 
-def _remove_logins(record: setup.SetupRecord) -> None:
-    """Set up the user's tools anew, without the team."""
+def _remove_logins(record: setup.SetupRecord) -> list[str]:
+    """Set up the user's tools anew, without the team; returns what the user has to know."""
+    way = current_uv_way("user", Path(), os.environ)
     # A file that has nothing but the login would not be written again.
     for name, scope in record.files.items():
         if scope == "user" and Path(name).is_file():
             write(Path(name), restore(read(Path(name))))
-    setup.set_up(settings.load(), record, as_service=False)
+    done = setup.set_up(settings.load(), record, as_service=False, uv_way=way)
+    lines = ["Your own `dpip setup` still holds, without the team's login", *done["warnings"]]
+    if done["uv"] and (command := done["uv"]["command"]):
+        # Their variables name the team's index, which uv.toml no longer has.
+        lines.append(f"note: in open shells, uv stops until you run `{command}`")
+    return lines
 
 
 def _leave(_: argparse.Namespace) -> Result:
@@ -249,8 +262,7 @@ def _leave(_: argparse.Namespace) -> Result:
         record.is_for_team = False
         setup.undo(home, record, restored)
     config.apply(home, "team", config.change(home, "team", None))
-    if has_own_setup:
-        _remove_logins(record)
+    about_setup = _remove_logins(record) if has_own_setup else []
     with Databases(home) as databases:
         Teams(databases.state).forget()
         forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
@@ -259,4 +271,4 @@ def _leave(_: argparse.Namespace) -> Result:
         "Deleted the pages that came from it: run `dpip prefetch` before you install offline",
     ]
     lines += [*(f"Restored {name}" for name in restored), *setup.about_open_shells(restored)]
-    return {"url": url, "restored": restored}, lines
+    return {"url": url, "restored": restored}, [*lines, *about_setup]

@@ -78,6 +78,9 @@ class TeamProject:
             )
             if index and self._is_private(name) and not self._is_of_team(index):
                 yield f"uv.lock has the team's {name} from another index: run `uv lock` again"
+            elif index_root(index) == index_root(self.team.private_url) and self._is_public(name):
+                remedy = f"run `uv lock --upgrade-package {name}`"
+                yield f"uv.lock has {name} from the team's index, which gave it back: {remedy}"
         if not is_named or table(self._pyproject, "tool", "poetry"):
             return
         documents = uv_documents(self.folder, self.environ).values()
@@ -113,6 +116,9 @@ class TeamProject:
 
     def _is_private(self, name: str) -> bool:
         return self.routes.source_of(name) == TEAM
+
+    def _is_public(self, name: str) -> bool:
+        return not (self._is_private(name) or self.routes.extends(name))
 
     def _is_of_team(self, url: str) -> bool:
         return index_root(url) in {
