@@ -363,7 +363,9 @@ def test_the_command_imports_from_a_real_server(program: str, tmp_path: Path) ->
         url = f"http://127.0.0.1:{server.port}{path}"
         tried = dpip("private", "import", url, "--dry-run")
         assert f"Would import {len(COMPANY_WHEELS)} files\n" in tried.stdout, tried.stderr
-        done = dpip("private", "import", url, "--json", DPIP_PORT="0")
+        upstream = stack.enter_context(FixtureIndex())
+        upstream.add("demo", GOOD)
+        done = dpip("private", "import", url, "--json", DPIP_PORT="0", DPIP_INDEX_URL=upstream.url)
     assert (done.returncode, done.stderr) == (0, ""), "each file has a hash and a date"
     assert "starting +simple" not in (tmp_path / program / "log").read_text(), "lists mirrors too"
     assert json.loads(done.stdout)["complete"]
