@@ -1,8 +1,8 @@
 """A team's story, on machines of their own, with real nginx, devpi, pip, uv and poetry.
 
 Alice uses plain pip and uv. Bob works at home, behind NAT, and later on a train. Carol's laptop is
-asleep when a release is blocked. Dave has an older uv. The server
-and the image build are set up as the guides say.
+asleep when a release is blocked. Dave has uv 0.11. The server and the image build are set up as the
+guides say.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ class Story:
         self.builder = network.machine("builder", has_index=False)
         self.dave = network.machine("dave")
         (self.dave.home / "bin").mkdir()
-        (self.dave.home / "bin" / "uv").symlink_to(require("old-uv", "old-uv/bin/uv"))
+        (self.dave.home / "bin" / "uv").symlink_to(require("pinned-uv", "pinned-uv/bin/uv"))
         self.dave.environ |= SETTINGS | {
             "PATH": f"{self.dave.home}/bin:{self.dave.environ['PATH']}"
         }
