@@ -54,6 +54,8 @@ class Timeouts:
     the host may be slow or far."""
     probe: float = 4.0
     """For a host to accept a connection, or to show that it is back. Then it counts as down."""
+    second_look: float = 0.2
+    """The same for a host that was down before, if snapshots can do without it."""
     outage: float = 3.0
     """For a host that fails to come back. Then clients are told not to retry."""
 

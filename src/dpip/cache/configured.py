@@ -144,8 +144,10 @@ class ConfiguredIndex:
         # While the index is down, requests do not wait for pages that are stored.
         insist = known is None or self.health.failure is None
         with self.health.noting():
+            client = await self.client()
+            await self.health.fail_if_absent()
             try:
-                return await (await self.client()).fetch(name, known, insist=insist, peers=peers)
+                return await client.fetch(name, known, insist=insist, peers=peers)
             except AccessDenied as error:
                 # Indexes on object stores answer 403 for the names that they lack.
                 if known is not None or error.status != 403:
@@ -206,6 +208,7 @@ class ConfiguredIndex:
         await self.prepare()
         async with contextlib.AsyncExitStack() as stack:
             with self._ending_retries(url), self.repeating(probe), self.health.noting():
+                await self.health.fail_if_absent()
                 opening = (await self.client()).open_file(url, offset=offset, known=known)
                 stream = await stack.enter_async_context(opening)
             yield stream

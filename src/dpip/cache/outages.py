@@ -12,6 +12,9 @@ Requests for pages and downloads of files are noted here, and these follow:
 
 A slow host is not down. A tool that would wait for it without dpip also waits with dpip, for as
 long as the host accepts connections.
+
+A node with a snapshot may well be on a machine that has no network at all. There every host is
+*optional*: no request is sent, repeated or waited for unless the host accepts connections.
 """
 
 from __future__ import annotations
@@ -24,10 +27,11 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import accepts_connections
+from dpip.base.http.urls import origin
 from dpip.simple.repository import NoResponse, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.timeouts import Timeouts
@@ -38,6 +42,8 @@ SILENCE = 10.0
 """Seconds for which nobody waits for a host after somebody has done so in vain."""
 SAME_OUTAGE = 20.0
 """Seconds between two failures that belong to one outage. Tools pause less between retries."""
+LOOK_PAUSE = 30.0
+"""Seconds between two tries to connect to an optional host that leaves them unanswered."""
 
 
 class HostHealth:
@@ -57,10 +63,14 @@ class HostHealth:
         """Whether such a task asks until the host answers. Otherwise failures are forgotten."""
         self.recoveries = 0
         """How often that task has found the host back."""
+        self.is_optional: Callable[[], bool] = lambda: False
+        """Returns whether the node is meant to work without the host."""
         self._answered_at = self._failed_at = -inf
         self._down_since: float | None = None
         self._silent_until = self._slow_until = -inf
         self._connecting: asyncio.Task[bool] | None = None
+        self._looking: asyncio.Task[None] | None = None
+        self._looked_at = self._next_look = -inf
 
     @property
     def is_answering(self) -> bool:
@@ -72,6 +82,11 @@ class HostHealth:
         """Whether the last request got no response, and that is still likely to be so."""
         is_current = self.is_watched or time.monotonic() - self._failed_at < RECENTLY
         return self._down_since is not None and is_current
+
+    @property
+    def is_absent(self) -> bool:
+        """Whether an optional host does not respond. That is no problem, unlike an error of it."""
+        return isinstance(self.failure, NoResponse) and self.is_optional()
 
     def is_lost(self, at: float) -> bool:
         """Return whether the host had been down for longer than a brief outage at some time."""
@@ -148,6 +163,33 @@ class HostHealth:
             # Packets vanish, as after a VPN has dropped: no error would come before the time-out.
             self.note_failure(NoResponse("the host does not respond", retry_after=0), began)
             self.note_silence()
+
+    async def fail_if_absent(self) -> None:
+        """Raise NoResponse if the host is optional, and accepts no connections."""
+        if self.address is None or self.is_answering or not self.is_optional():
+            return
+
+        now, brief = time.monotonic(), self._timeouts.second_look
+
+        async def look() -> None:
+            self.is_doubted = not await self.accepts_connections()
+            # A name server that is silent holds a thread for each look, far beyond its end.
+            was_slow = time.monotonic() - now > brief
+            self._next_look = now + LOOK_PAUSE if was_slow else -inf
+
+        is_due = not self.is_doubted or now >= self._next_look
+        if self._looking is None or (self._looking.done() and is_due):
+            self._looking, self._looked_at = asyncio.create_task(look()), now
+        # Behind a firewall that drops packets, each look takes all its time. So only the first one
+        # is waited for. The others go on in the background, and notice a network that comes back.
+        left = max(self._looked_at + brief - now, 0)
+        await asyncio.wait([self._looking], timeout=left if self.is_doubted else None)
+        if self.is_doubted:
+            raise NoResponse(
+                f"{origin(self.address[0])[1]} cannot be reached",
+                hint="without it, only snapshots and stored packages can be installed: see"
+                " `dpip snapshot list`",
+            )
 
     async def accepts_connections(self) -> bool:
         """Return whether the host, or the proxy for it, can be reached. Sends no request."""

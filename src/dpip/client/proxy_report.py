@@ -41,6 +41,8 @@ class ProxyReport:
     node_errors: set[str] = field(default_factory=set)
     """Why the node could not be reached."""
     has_rules: bool = False
+    has_snapshots: bool = False
+    """Whether the node uses snapshots, whose purpose is to install without a network."""
     is_locked: bool = False
     """Whether the command has installed the versions of a lock file, and has chosen none."""
 
@@ -90,6 +92,9 @@ class ProxyReport:
         return [*found, failure] if failure else found + self._about_rules()
 
     def _about_stored_pages(self) -> list[str]:
+        if self.has_snapshots and self.stale:
+            absent = _named(self.stale - {OWN_NODE}) or "the index"
+            return [f"note: {absent} not reached, so dpip used its snapshots and stored packages"]
         label, effect = "warning", "newer releases may exist"
         if self.is_locked:
             label, effect = "note", "the locked versions are not affected"

@@ -81,6 +81,11 @@ class UpstreamLayer:
         return False
 
     @property
+    def has_snapshots(self) -> bool:
+        """Whether the user has given it packages so that the node works without a network."""
+        return False
+
+    @property
     def closed_since(self) -> float:
         """Since when it has names that no other index may be asked for; 0 if it has none."""
         return 0.0
@@ -115,6 +120,7 @@ class Index:
         self.upstream = ConfiguredIndex(
             settings, is_private=self.is_private, offline=settings.offline
         )
+        self.upstream.health.is_optional = self.has_snapshots
         self.is_restricted = self.upstream.sharing.is_restricted
         """Returns whether all packages are for readers only."""
         self.private_files = PrivateFiles(
@@ -136,6 +142,10 @@ class Index:
         # With a closed index, the node may have no use for upstream, and no way to it.
         if not self.closed_since:
             self.upstream.check_network()
+
+    def has_snapshots(self) -> bool:
+        """Return whether the node is meant to work without a network, if there is none."""
+        return any(layer.has_snapshots for layer in self.layers)
 
     def _reroute(self, rows: Mapping[str, str]) -> Routes:
         """Apply a routing table."""

@@ -105,8 +105,8 @@ class Readiness:
         return self._disk
 
     def _upstream(self) -> Problem | None:
-        failure = self._index.upstream.health.failure
-        if failure is None or self._settings.offline:
+        health = self._index.upstream.health
+        if (failure := health.failure) is None or self._settings.offline or health.is_absent:
             return None
         return Problem(
             "upstream",

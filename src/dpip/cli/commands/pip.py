@@ -153,6 +153,8 @@ def run_through_node(
         # The note about followed indexes is a warning about the lock file, and uv has written none.
         report.followed.clear()
         report.is_locked = code == 0
+    elif _only_installs(command):
+        report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     is_install = not {"install", "sync", "add"}.isdisjoint(command)
     if code == 0 and environ and is_install:
@@ -246,6 +248,15 @@ def _is_pip(command: Sequence[str]) -> bool:
     return any(Path(word).stem in {"pip", "pip3"} for word in command[:3])
 
 
+def _only_installs(command: Sequence[str]) -> bool:
+    """Return whether a command is one of pip or `uv pip` that writes down no URLs of files."""
+    from dpip.client.processes import package_tool
+
+    is_pip = _is_pip(command) or package_tool(command) == "pip"
+    has_report = any(word.startswith("--report") for word in command)
+    return is_pip and not has_report and not {"install", "sync", "download"}.isdisjoint(command)
+
+
 def _has_rules(loaded: Settings) -> bool:
     """Return whether tools must not bypass the node of a home."""
     from dpip.store.routing_table import has_rules
@@ -294,6 +305,9 @@ def environment_through_node(
     # Now that the node runs, its answer counts. `_has_rules` reads the home, for when none does.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     upstream = plan["urls"][0]
+    if report is not None:
+        # A node of an older version does not say.
+        report.has_snapshots = plan.get("has_snapshots", False)
     has_own_tls = has_own_certificates(command, own)
     known = _indexes_of_node(url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]

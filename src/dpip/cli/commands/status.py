@@ -85,6 +85,8 @@ def _described(facts: dict[str, Any], loaded: settings.Settings) -> list[str]:
         lines += _store_lines(facts["store"])
     if facts.get("offline"):
         lines.append("offline: only what is stored is served")
+    elif facts.get("without_upstream"):
+        lines.append("network: upstream is not reached; snapshots and stored packages are served")
     for describe_transfers in command_table.status_of_transfers():
         lines += describe_transfers(facts, loaded)
     lines += [f"{key}: {facts[key]}" for key in ("url", "upstream", "home") if facts.get(key)]

@@ -60,6 +60,8 @@ class FollowedIndexes:
     blocks: Blockstore
     remotes: GatewayBlockstore | None = None
     peer_blocks: PeerBlockstore | None = None
+    has_snapshots: bool = False
+    """Whether any index is followed by its CID."""
     roots: dict[str, CID] = field(default_factory=dict)
     """The last known root of each index, by its name."""
     publishers: list[MergedFiles] = field(default_factory=list)
@@ -241,7 +243,8 @@ def open_followed_indexes(
         )
         for one in subscriptions
     )
-    return FollowedIndexes(settings, indexes, source, remotes, peers)
+    has_snapshots = any(one.root for one in subscriptions)
+    return FollowedIndexes(settings, indexes, source, remotes, peers, has_snapshots)
 
 
 def _first_use(marker: Path) -> float:

@@ -65,6 +65,11 @@ class FollowedLayer(UpstreamLayer, Explainer):
         return self.is_active
 
     @property
+    def has_snapshots(self) -> bool:
+        """Whether any index is followed by its CID, like a snapshot or a mirror from a file."""
+        return self.following.has_snapshots
+
+    @property
     def closed_since(self) -> float:
         """Since when all closed indexes have been followed; 0 without any."""
         return self._closed_since

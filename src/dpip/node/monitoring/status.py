@@ -36,6 +36,7 @@ class Status:
             "name": core.settings.name,
             "version": __version__,
             "offline": core.settings.offline,
+            "without_upstream": core.index.upstream.health.is_absent,
             "savings": asdict(core.traffic.summary(time.time())),
         }
         for service in self._services:

@@ -105,6 +105,7 @@ class ToolConnections:
         """
         client = self._client(request, IndexClient, {"Accept": request.accept})
         with self.health(request).noting():
+            await self.health(request).fail_if_absent()
             response = await client.page_response(request.url, name, known, peers, follow=False)
             if response.status in TEMPORARY_STATUSES:
                 raise IndexFailure(response)
@@ -157,7 +158,7 @@ class ToolConnections:
             if self._upstream.address and _way_to(*self._upstream.address) == _way_to(*address):
                 return self._upstream
         health = HostHealth(self._settings.timeouts)
-        health.address = address
+        health.address, health.is_optional = address, self._upstream.is_optional
         return health
 
 
@@ -202,6 +203,7 @@ class _ToolFiles(IndexClient):
         async with contextlib.AsyncExitStack() as stack:
             began = time.monotonic()
             try:
+                await health.fail_if_absent()
                 opening = super().open_file(self._as_requested(url), offset=offset, known=known)
                 stream = await stack.enter_async_context(opening)
             except NoResponse as error:

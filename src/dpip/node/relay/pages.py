@@ -209,6 +209,9 @@ class RelayedPages:
                 # If the proxy asked the host itself, the tool would see the blocked releases.
                 raise
             is_outage = isinstance(error, UpstreamUnavailable)
+            if is_outage:
+                # That needs no wait for a host which is known to be absent.
+                await client.health.fail_if_absent()
             if is_outage and not await client.health.accepts_connections():
                 # The proxy would only wait for the same host again.
                 raise

@@ -175,7 +175,11 @@ class Relay:
         found = await self._defaults.describe(self._own_pages.upstream)
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
         is_guarded = self._rules.has_any or self._index.is_composed
-        return found | {"file_origins": origins, "has_rules": found["has_routes"] or is_guarded}
+        return found | {
+            "file_origins": origins,
+            "has_rules": found["has_routes"] or is_guarded,
+            "has_snapshots": self._index.has_snapshots(),
+        }
 
     async def _for_tools_cache(self, request: ToolRequest, response: Response) -> Response:
         """Say how a tool may keep a file of which only its command has said that the URL has it."""

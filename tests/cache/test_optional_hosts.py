@@ -1,0 +1,57 @@
+"""A node with a snapshot waits at most once for a host that is not there."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import AsyncMock, patch
+
+import pytest
+from tests.timeouts import patient
+
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.cache import outages
+from dpip.simple.repository import NoResponse, UpstreamUnavailable
+
+
+def host(*, is_optional: bool = True, **timeouts: float) -> outages.HostHealth:
+    health = outages.HostHealth(patient(**timeouts))
+    health.address = "https://index.example/simple/", ConnectionSettings()
+    health.is_optional = lambda: is_optional
+    return health
+
+
+def test_without_a_snapshot_nothing_is_checked() -> None:
+    with patch.object(outages, "accepts_connections", AsyncMock(return_value=False)) as check:
+        asyncio.run(host(is_optional=False).fail_if_absent())
+    check.assert_not_called()
+
+
+def test_a_host_that_is_back_is_used_at_once() -> None:
+    async def ask(health: outages.HostHealth) -> None:
+        with pytest.raises(NoResponse, match=r"index\.example cannot be reached"):
+            await health.fail_if_absent()
+        await health.fail_if_absent()
+
+    with patch.object(outages, "accepts_connections", AsyncMock(side_effect=[False, True])):
+        asyncio.run(ask(host()))
+
+
+def test_a_silent_host_is_waited_for_only_once() -> None:
+    async def ask(health: outages.HostHealth) -> None:
+        answers = asyncio.Queue[bool]()
+        answers.put_nowait(False)
+        # Each look after the first gets no answer.
+        with patch.object(outages, "accepts_connections", lambda *_: answers.get()):
+            for _ in range(3):
+                with pytest.raises(NoResponse):
+                    await health.fail_if_absent()
+
+    asyncio.run(ask(host(second_look=0.05)))
+
+
+def test_an_error_of_an_optional_host_is_still_a_problem() -> None:
+    health = host()
+    health.note_failure(NoResponse("no route"), 0)
+    assert health.is_absent
+    health.note_failure(UpstreamUnavailable("HTTP 503"), 0)
+    assert not health.is_absent
