@@ -95,6 +95,8 @@ REFUSED = [
     "private yank x-1.zip", "private unyank x-1.zip", "private delete x-1.zip",
     "mirror init --allow lamp", "mirror sync", "mirror status",
     "index publish", f"index use {NAME}", f"index remove {NAME}", "index refresh", "index list",
+    "snapshot create", "snapshot list",
+    *(f"snapshot {each} {CID}" for each in ("show", "use", "remove")),
     "peers list", "peers status", "peers events", "peers rids", "peers get orn:x.y:z",
     "store gc", "store verify", f"store pin {CID}", f"store unpin {CID}", "store pins",
     "ipfs add requirements.txt", "ipfs block put requirements.txt",

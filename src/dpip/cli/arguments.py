@@ -19,6 +19,8 @@ PACKAGE_HELP = "A project, releases or a file: NAME, NAME==VERSION, 'NAME>=A,<B'
 
 _SYNONYMS = {
     **dict.fromkeys(("rm", "delete", "drop", "revoke"), "remove"),
+    **dict.fromkeys(("export", "save", "make"), "create"),
+    **dict.fromkeys(("import", "load"), "use"),
     "remove": "rm",
     "ls": "list",
     "fsck": "verify",

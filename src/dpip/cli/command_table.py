@@ -30,6 +30,10 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "run": ("cli.commands.run", "Run uv, pdm or another tool through the node"),
     "resolve": ("features.resolve.commands", "Resolve requirements and write a lock file"),
     "prefetch": ("features.prefetch.commands", "Fetch what projects need to be installed offline"),
+    "snapshot": (
+        "features.published.commands.snapshot",
+        "Carry a project's packages to a machine without a network",
+    ),
     "pack": ("features.pack.commands", "Create an executable file from an application"),
     "setup": ("cli.commands.setup", "Make plain pip and uv use the node from now on"),
     "doctor": ("cli.commands.doctor", "Check whether installs go through the node"),
@@ -91,7 +95,7 @@ RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 
 NEED_KEEPER: frozenset[str] = frozenset(
     {"index", "ipfs", "mirror", "invite", "private import", "peers remove", "store pin"}
-    | {"store unpin", "store pins", "node backup", "node restore", "node recover"}
+    | {"store unpin", "store pins", "node backup", "node restore", "node recover", "snapshot"}
 )
 """Commands that a guest of a shared home refuses: it has no lasting place for what they keep."""
 

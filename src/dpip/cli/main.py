@@ -30,7 +30,7 @@ _RUN_USERS_CODE = frozenset({"run", "install", "download", "wheel", "lock"})
 """Commands that run programs or builds for the user, which get PATH as it is."""
 
 _HELP: dict[str, tuple[str, ...]] = {
-    "Install and resolve": ("install", "run", "resolve", "prefetch", "pack"),
+    "Install and resolve": ("install", "run", "resolve", "prefetch", "snapshot", "pack"),
     "This machine": ("setup", "doctor", "status", "node", "config", "store"),
     "Teams and peers": ("invite", "join", "leave", "team", "peers"),
     "Rules": ("block", "rules"),
@@ -43,6 +43,7 @@ _EXAMPLES = {
     "install": "dpip install flask",
     "run": "dpip run -- uv sync",
     "resolve": "dpip resolve flask -o requirements.txt",
+    "snapshot": "dpip snapshot create uv.lock -o packages.car",
 }
 
 

@@ -36,7 +36,7 @@ async def imported(
     """Import a snapshot into the home `laptop`."""
     file, home = office.folder / "a.car", office.folder / "laptop"
     root = export(file, public, private).root
-    words = ["index", "use", str(file), "--include-private", "--home", str(home)]
+    words = ["snapshot", "use", str(file), "--include-private", "--home", str(home)]
     assert await asyncio.to_thread(main, words) == code
     return root
 

@@ -105,7 +105,7 @@ def test_an_imported_snapshot_gets_no_private_file_from_the_home(
     blocks = car.read(io.BytesIO(path.read_bytes()))
     rest = (block for block in blocks if block.data not in archive.content)
     path.write_bytes(b"".join(car.write([root], rest)))
-    assert main.main(["index", "use", str(path)]) == 1
+    assert main.main(["snapshot", "use", str(path)]) == 1
     assert f"{archive.filename} is missing" in capsys.readouterr().err
 
 
@@ -117,6 +117,6 @@ def test_a_snapshot_has_a_private_file_only_if_that_is_asked_for(tmp_path: Path)
     with FixtureIndex() as index, node(home, "--index-url", index.url):
         for name, archive in {"lamp": PUBLIC, **PRIVATE}.items():
             index.add(name, archive)
-        done = dpip("index", "publish", "-r", str(wanted), "-o", str(file), DPIP_HOME=str(home))
+        done = dpip("snapshot", "create", str(wanted), "-o", str(file), DPIP_HOME=str(home))
     assert (done.returncode, file.exists()) == (2, False)
     assert f"from another index: {', '.join(sorted(PRIVATE))}\n" in done.stderr

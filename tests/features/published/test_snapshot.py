@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import io
+import json
 import tracemalloc
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
@@ -73,7 +74,7 @@ def export(
 @pytest.fixture
 def use(capsys: pytest.CaptureFixture[str]) -> Use:
     def run(path: Path, *words: str, code: int = 0) -> str:
-        assert main.main(["index", "use", str(path), *words]) == code
+        assert main.main(["snapshot", "use", str(path), *words]) == code
         printed = capsys.readouterr()
         return printed.err if code else printed.out
 
@@ -132,9 +133,56 @@ def test_an_imported_snapshot_is_followed_and_kept(use: Use, tmp_path: Path) -> 
         f"{LAMP.sha256}  lamp/{LAMP.filename}",
         f"{OIL.sha256}  oil/{OIL.filename}",
     ]
-    assert main.main(["index", "remove", str(root)]) == 0
+    assert main.main(["snapshot", "remove", str(root)]) == 0
     with pytest.raises(NotInStore):
         read(root, FILE_LIST)
+
+
+def test_a_file_is_shown_without_being_imported(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    root, before = export(path := tmp_path / "a.car", [OIL, LAMP], [SECRET]).root, state()
+    assert main.main(["snapshot", "show", str(path)]) == 0
+    printed = capsys.readouterr()
+    rows = [line.split() for line in printed.out.splitlines()]
+    assert [row[0] for row in rows] == [LAMP.filename, OIL.filename, SECRET.filename]
+    assert ["private" in row for row in rows] == [False, False, True]
+    assert f"{root} has 3 files" in printed.err
+    path.write_bytes(path.read_bytes().replace(OIL.content, OIL.content[::-1]))
+    assert main.main(["snapshot", "show", str(path)]) == 1
+    assert f"a.car is damaged: {OIL.filename}" in capsys.readouterr().err
+    assert state() == before
+
+
+def test_both_homes_list_show_and_remove_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def snapshot(*words: object) -> Any:
+        assert main.main(["snapshot", *map(str, words), "--json"]) == 0
+        return json.loads(capsys.readouterr().out)
+
+    root = str(export(path := tmp_path / "a.car", [OIL]).root)
+    maker = ("--home", tmp_path / "maker")
+    assert snapshot("use", path) == {"root": root, "imported": [OIL.filename]}
+    row = {"root": root, "only": False, "file_count": 1, "bytes": len(OIL.content)}
+    assert snapshot("list") == [row | {"used": True, "made_here": False}]
+    assert snapshot("list", *maker) == [row | {"used": False, "made_here": True}]
+    assert snapshot("show", root) == snapshot("show", path) == snapshot("show", root, *maker)
+    assert snapshot("show", root)["files"][0]["sha256"] == OIL.sha256
+    for home in ((), maker):
+        assert [snapshot("remove", path, *home)["removed"] for _ in range(2)] == [True, False]
+        assert snapshot("list", *home) == []
+
+
+def test_what_is_no_snapshot_gets_a_hint(
+    use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert "`dpip index use`" in use(Path("packages.example.org"), code=2)
+    root = export(path := tmp_path / "a.car", [OIL]).root
+    assert main.main(["index", "use", str(path)]) == 2
+    assert f"`dpip snapshot use {path}`" in capsys.readouterr().err
+    assert main.main(["snapshot", "show", str(root)]) == 1
+    assert "CID@URL" in capsys.readouterr().err
 
 
 def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None:
@@ -148,7 +196,7 @@ def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None
     assert state() == before
     use(tmp_path / "a.car")
     assert use(tmp_path / "b.car") == f"{second}\n"
-    assert main.main(["index", "remove", str(first)]) == 0
+    assert main.main(["snapshot", "remove", str(first)]) == 0
     assert read(second, f"lamp/{NEW_LAMP.filename}") == NEW_LAMP.content
 
 

@@ -17,6 +17,7 @@ from tests import programs
 from tests.docs.tutorial import UNSHARE
 from tests.features.prefetch.test_prefetch import add_source, prefetch
 from tests.features.prefetch.test_urls import UNKNOWN_BACKEND, Forge, install, installed
+from tests.features.published.test_snapshot import export
 from tests.ipfs import kubo
 from tests.node import installers
 from tests.node.nodes import dpip, node
@@ -54,8 +55,8 @@ def index() -> Iterator[FixtureIndex]:
         yield index
 
 
-def publish(home: Path, *words: str | Path, **environ: str) -> dict[str, Any]:
-    done = dpip("index", "publish", "--json", *map(str, words), DPIP_HOME=str(home), **environ)
+def create(home: Path, *words: str | Path, **environ: str) -> dict[str, Any]:
+    done = dpip("snapshot", "create", "--json", *map(str, words), DPIP_HOME=str(home), **environ)
     assert done.returncode == 0, done.stdout + done.stderr
     found: dict[str, Any] = json.loads(done.stdout)
     return found
@@ -72,7 +73,7 @@ def locked_project(folder: Path, text: str, variables: dict[str, str]) -> Path:
 def sync_without_a_network(
     project: Path, *uses: str, before: str = "true", after: str = "true"
 ) -> None:
-    """Run `dpip index use` and `uv sync` with a new home, in a namespace with loopback alone."""
+    """Run `dpip snapshot use` and `uv sync` with a new home, in a namespace with loopback alone."""
     programs.require("unshare")
     if subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode:
         programs.absent("namespaces", "unshare is not permitted")
@@ -80,7 +81,7 @@ def sync_without_a_network(
     steps = f"""
         dpip() {{ "$UV_PYTHON" -m dpip "$@"; }}
         {before}
-        dpip index use "${{@:2}}"
+        dpip snapshot use "${{@:2}}"
         dpip run -- "$1" sync --locked --no-cache
         {after}
     """
@@ -97,6 +98,7 @@ def sync_without_a_network(
     assert done.returncode == 0, done.stderr
     assert (project / "uv.lock").read_bytes() == lock
     assert "lock file" not in done.stderr
+    assert "dpip: warning" not in done.stderr
 
 
 def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_path: Path) -> None:
@@ -105,8 +107,8 @@ def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_
         add_releases(index)
         project = locked_project(tmp_path / "project", PROJECT, index.variables)
         with node(tmp_path / "home", port=0, **index.variables):
-            words = ("-r", project / "uv.lock", "-o", file)
-            made = publish(tmp_path / "home", *words, **index.variables)
+            words = (project, "-o", file)
+            made = create(tmp_path / "home", *words, **index.variables)
     assert made["files"] == [
         "demo-1.1-py3-none-any.whl",
         "needed-2.0-py3-none-any.whl",
@@ -115,13 +117,18 @@ def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_
     ]
     assert made["written"] == file.stat().st_size
 
-    for options, before in (
-        ((), "true"),
-        (("--only",), "dpip config set offline true"),
+    by_pip = """
+        dpip install --force-reinstall demo
+        dpip install --retries 0 nowhere 2>&1 | grep -q 'see `dpip snapshot list`'
+        dpip status | grep -qx 'status: ok'
+    """
+    for options, before, after in (
+        ((), "true", by_pip),
+        (("--only",), "dpip config set offline true", "true"),
     ):
         shutil.rmtree(project / ".venv", ignore_errors=True)
         shutil.rmtree(tmp_path / "inside", ignore_errors=True)
-        sync_without_a_network(project, str(file), *options, before=before)
+        sync_without_a_network(project, str(file), *options, before=before, after=after)
         assert installers.imported(project, "demo") == "1.1"
         assert installers.imported(project, "source") == "1.0"
 
@@ -151,12 +158,12 @@ def test_a_lock_with_other_indexes_and_a_cutoff(index: FixtureIndex, tmp_path: P
         """
         )
         project = locked_project(tmp_path / "project", text, {})
-        words = ("index", "publish", "-r", str(project / "uv.lock"))
+        words = ("snapshot", "create", str(project / "uv.lock"))
         for more in ((), ("-o", str(file)), ("--include-private",)):
             refused = dpip(*words, *more, DPIP_HOME=str(home))
             assert (refused.returncode, refused.stdout, file.exists()) == (2, "", False)
             assert "-o FILE.car" in refused.stderr
-        made = publish(home, *words[2:], "-o", file, "--include-private")
+        made = create(home, *words[2:], "-o", file, "--include-private")
     assert "secret-1.0-py3-none-any.whl" in made["files"]
     sync_without_a_network(project, str(file), "--include-private")
     for name in ("secret", "source"):
@@ -185,14 +192,14 @@ def test_a_project_with_other_indexes_urls_and_links(index: FixtureIndex, tmp_pa
         project = locked_project(tmp_path / "project", text, {})
         wanted = f"-i {cuda.url}\ntensors\nmodel @ {forge.model}\nsource @ {forge.tag}\n"
         (project / "cuda.txt").write_text(f"--extra-index-url {index.url}\n{wanted}")
-        words = ("-r", project / "uv.lock", "-r", project / "cuda.txt", "-o", file)
+        words = (project / "uv.lock", project / "cuda.txt", "-o", file)
         with node(home, "--index-url", index.url, DPIP_PUBLIC_HOSTS=f"{forge.origin},{cpu.origin}"):
             [answer] = prefetch(home, project, code=1)["projects"]
             assert (answer["missing"], answer["unknown"]) == ([], [UNKNOWN_BACKEND])
-            assert publish(home, *words[:2])["private_root"] is None
-            refused = dpip("index", "publish", *map(str, words), DPIP_HOME=str(home))
+            assert create(home, words[0])["private_root"] is None
+            refused = dpip("snapshot", "create", *map(str, words), DPIP_HOME=str(home))
             assert "from another index: tensors\n" in refused.stderr
-            made = publish(home, *words, "--include-private")
+            made = create(home, *words, "--include-private")
     assert {name.partition("-py3")[0] for name in made["files"] if name.endswith(".whl")} == {
         *("tensors-2.0+cpu", "tensors-2.0+cu12", "model-1.0", "linked-1.0"),
         *("needed-2.0", "source_backend-1.0"),
@@ -214,8 +221,8 @@ def test_two_builds_with_one_file_name(index: FixtureIndex, tmp_path: Path) -> N
             text = PROJECT.replace('"demo", "source"', '"tensors"')
             text += f'[[tool.uv.index]]\nurl = "{builds.url}"\ndefault = true\n'
             projects[name] = locked_project(tmp_path / name, text, {})
-        locks = (word for each in projects.values() for word in ("-r", each / "uv.lock"))
-        publish(home, *locks, "-o", file, "--include-private")
+        locks = (each / "uv.lock" for each in projects.values())
+        create(home, *locks, "-o", file, "--include-private")
     for name, project in projects.items():
         sync_without_a_network(project, str(file), "--include-private")
         assert [path.stem for path in project.glob(".venv/**/for_*.py")] == [f"for_{name}"]
@@ -226,15 +233,15 @@ def test_a_file_of_an_unlisted_host_is_private(index: FixtureIndex, tmp_path: Pa
     other, file = tmp_path / "other", tmp_path / "project.car"
     with Forge() as forge, node(home, "--index-url", index.url):
         wanted.write_text(f"model @ {forge.model}\n")
-        refused = dpip("index", "publish", "-r", str(wanted), DPIP_HOME=str(home))
+        refused = dpip("snapshot", "create", str(wanted), DPIP_HOME=str(home))
         assert (refused.returncode, refused.stdout) == (2, "")
         assert "by URL or from another index: model\n" in refused.stderr
         wanted.write_text("theme @ git+https://git.example/theme\n")
-        refused = dpip("index", "publish", "-r", str(wanted), DPIP_HOME=str(home))
+        refused = dpip("snapshot", "create", str(wanted), DPIP_HOME=str(home))
         assert "git.example/theme is a git repository" in refused.stderr
         wanted.write_text(f"-i {index.url}\nmodel @ {forge.model}\nsource @ {forge.tag}\n")
-        publish(home, "-r", wanted, "-o", file, "--include-private")
-    used = dpip("index", "use", str(file), "--include-private", DPIP_HOME=str(other))
+        create(home, wanted, "-o", file, "--include-private")
+    used = dpip("snapshot", "use", str(file), "--include-private", DPIP_HOME=str(other))
     assert used.returncode == 0, used.stderr
     with node(other, "--index-url", index.url, "--offline"):
         install("uv", other, tmp_path / "target", "-r", str(wanted))
@@ -245,11 +252,11 @@ def test_the_cid_is_that_of_the_files_whatever_the_index(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
     (wanted := tmp_path / "requirements.txt").write_text("demo\n")
-    both = ("-r", wanted, "--platform", "linux", "--platform", "windows")
+    both = (wanted, "--platform", "linux", "--platform", "windows")
     with node(tmp_path / "one", "--index-url", index.url):
-        one = publish(tmp_path / "one", *both)
+        one = create(tmp_path / "one", *both)
         wanted.write_text("demo\nnowhere\n")
-        failed = dpip("index", "publish", "-r", str(wanted), DPIP_HOME=str(tmp_path / "one"))
+        failed = dpip("snapshot", "create", str(wanted), DPIP_HOME=str(tmp_path / "one"))
     assert "windows_only-1.0-py3-none-any.whl" in one["files"]
     assert (failed.returncode, failed.stdout) == (1, "")
     assert "nowhere" in failed.stderr
@@ -257,12 +264,12 @@ def test_the_cid_is_that_of_the_files_whatever_the_index(
     index.add("demo", wheel("demo", "2.0"))
     index.switches.json = index.switches.hashes = index.switches.metadata = False
     with node(tmp_path / "two", "--index-url", index.url):
-        assert publish(tmp_path / "two", *both) == one
+        assert create(tmp_path / "two", *both) == one
 
 
 def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_path: Path) -> None:
     (wanted := tmp_path / "requirements.txt").write_text("demo\n")
-    words, home = ("index", "publish", "-r", str(wanted)), tmp_path / "home"
+    words, home = ("snapshot", "create", str(wanted)), tmp_path / "home"
     with node(home, "--index-url", index.url):
         certain = dpip(*words, DPIP_HOME=str(home))
         doubted = dpip(*words, DPIP_HOME=str(home), PIP_CONSTRAINT="limits.txt")
@@ -271,14 +278,36 @@ def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_pat
     assert "may need more" not in certain.stderr
 
 
+def test_a_node_with_a_snapshot_is_ready_without_its_index_and_uses_it_if_it_is_there(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    export(file := tmp_path / "a.car", [wheel("lamp", "1.0")])
+    home = str(tmp_path / "home")
+
+    def status() -> tuple[str, bool]:
+        facts = json.loads(dpip("status", "--json", DPIP_HOME=home).stdout)
+        return facts["status"], facts["without_upstream"]
+
+    with node(Path(home), "--index-url", index.url) as running:
+        assert dpip("snapshot", "use", str(file), DPIP_HOME=home).returncode == 0
+        assert installers.install("uv", running.simple, tmp_path / "connected", "demo") == "1.1"
+        assert status() == ("ok", False)
+    index.stop()
+    with node(Path(home), "--index-url", index.url) as running:
+        assert installers.install("uv", running.simple, tmp_path / "closed", "lamp") == "1.0"
+        assert status() == ("ok", True)
+        assert dpip("snapshot", "remove", str(file), DPIP_HOME=home).returncode == 0
+        assert status() == ("not-ready", False)
+
+
 def test_a_snapshot_installs_from_the_node_that_made_it(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
     (wanted := tmp_path / "requirements.txt").write_text("demo\n")
     other = tmp_path / "other"
     with node(tmp_path / "home", "--index-url", index.url) as maker:
-        root = publish(tmp_path / "home", "-r", wanted)["root"]
+        root = create(tmp_path / "home", wanted)["root"]
         index.stop()
-        assert dpip("index", "use", f"{root}@{maker.url}", DPIP_HOME=str(other)).returncode == 0
+        assert dpip("snapshot", "use", f"{root}@{maker.url}", DPIP_HOME=str(other)).returncode == 0
         with node(other, "--index-url", index.url) as user:
             assert installers.install("uv", user.simple, tmp_path / "project", "demo") == "1.1"

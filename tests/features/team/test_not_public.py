@@ -19,7 +19,7 @@ from dpip.cli.main import main
 from dpip.compose import CompleteNode
 from dpip.features.peers.access import PeerAccess
 from dpip.features.private.packages import PrivatePackages
-from dpip.features.published.commands.index import snapshot
+from dpip.features.published.commands import snapshot
 from dpip.features.published.kubo import _PublicContent
 from dpip.features.resolve import indexes
 from dpip.settings import Settings
@@ -110,7 +110,7 @@ def test_a_snapshot_of_what_needed_a_login_comes_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     car = tmp_path / "shop.car"
-    words = ["index", "publish", "-r", "uv.lock", "-o", str(car), "--home", str(tmp_path / "home")]
+    words = ["snapshot", "create", "uv.lock", "-o", str(car), "--home", str(tmp_path / "home")]
     with patch.object(snapshot, "_needed_files", return_value=([], [])):
         assert (main(words), "warning" in capsys.readouterr().err) == (0, False)
         UpstreamSharing(Settings(home=tmp_path / "home")).note_login()

@@ -141,7 +141,7 @@ def blocks_of(store: Blockstore, root: CID) -> set[bytes]:
     except NotFound:
         raise NotInStore(
             f"the snapshot {root} is not stored in this home",
-            hint="import it with `dpip index use FILE.car`, or leave out --since",
+            hint="import it with `dpip snapshot use FILE.car`, or leave out --since",
         ) from None
 
 

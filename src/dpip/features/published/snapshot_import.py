@@ -96,7 +96,13 @@ def verified(
             raise BadSnapshot(
                 f"{path} is not a snapshot: it has {len(blocks.roots)} roots", hint=""
             )
-        public, *private = (_listed(path, blocks, root, folder) for root in blocks.roots)
+        public, *private = (
+            [
+                VerifiedFile(file, cid, folder / f"{file.sha256}-{cid}")
+                for file, cid in _listed(path, blocks, root)
+            ]
+            for root in blocks.roots
+        )
         found = VerifiedIndex(blocks.roots[0].to_v1(), public, next(iter(private), []), blocks)
         _unpack_all(path, found, folder, progress)
         with _blaming(path, "a page"):
@@ -109,8 +115,22 @@ def verified(
         yield found
 
 
+def root_of(path: Path) -> CID:
+    """Return the CID in the header of a CAR file, unverified. Raises BadSnapshot and OSError."""
+    with path.open("rb") as source, _blaming(path, "its header"):
+        roots = car.read(source).roots
+    if not roots:
+        raise BadSnapshot(f"{path} is not a snapshot: it has no root", hint="")
+    return roots[0].to_v1()
+
+
+def files_of(blocks: Blockstore, root: CID) -> list[SnapshotFile]:
+    """Return the files that a snapshot lists, without reading them. Raises BadSnapshot."""
+    return [file for file, _ in _listed(root, blocks, root)]
+
+
 @contextlib.contextmanager
-def _blaming(path: Path, part: str) -> Iterator[None]:
+def _blaming(path: Path | CID, part: str) -> Iterator[None]:
     """Raise BadSnapshot, with the name of the part that is being read, for bad content."""
     try:
         yield
@@ -125,15 +145,15 @@ def _blaming(path: Path, part: str) -> Iterator[None]:
         raise BadSnapshot(f"{path} is damaged: {part}: {error}") from None
 
 
-def _listed(path: Path, blocks: Blockstore, root: CID, folder: Path) -> list[VerifiedFile]:
-    """Return the files on the pages of an index."""
+def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[tuple[SnapshotFile, CID]]:
+    """Return the files on the pages of an index, with their CIDs. Errors name `path`."""
     with _blaming(path, "the list of projects"):
         entry = unixfs.load(blocks, root)
         links = [] if entry.is_file else list(islice(unixfs.entries(blocks, entry), MAX_FILES + 1))
-    found: list[VerifiedFile] = []
+    found: list[tuple[SnapshotFile, CID]] = []
     for link in links:
         if is_valid_name(link.name) and normalize(link.name) == link.name:
-            found += _of_project(path, blocks, link.name, link.cid, folder)
+            found += _of_project(path, blocks, link.name, link.cid)
         if max(len(links), len(found)) > MAX_FILES:
             raise BadSnapshot(f"{path} has more than {MAX_FILES:,} files", hint="")
     if not any(link.name == PAGE for link in links):
@@ -142,8 +162,8 @@ def _listed(path: Path, blocks: Blockstore, root: CID, folder: Path) -> list[Ver
 
 
 def _of_project(
-    path: Path, blocks: Blockstore, name: str, directory: CID, folder: Path
-) -> Iterator[VerifiedFile]:
+    path: Path | CID, blocks: Blockstore, name: str, directory: CID
+) -> Iterator[tuple[SnapshotFile, CID]]:
     with _blaming(path, f"the page of {name}"):
         cid = unixfs.resolve(blocks, directory, [JSON_PAGE]).cid
         page = decode_json_page(b"".join(unixfs.read(blocks, cid, 0, MAX_PAGE)))
@@ -154,7 +174,7 @@ def _of_project(
         with _blaming(path, file.filename):
             cid, sha256 = unixfs.resolve(blocks, directory, [file.filename]).cid, file.sha256 or ""
             listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
-        yield VerifiedFile(listed, cid, folder / f"{sha256}-{cid}")
+        yield listed, cid
 
 
 def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowProgress) -> None:

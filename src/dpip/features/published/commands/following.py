@@ -1,0 +1,152 @@
+"""What `dpip index` and `dpip snapshot` share: to follow an index, and to serve it to others.
+
+Both change the setting `followed_indexes`, because a snapshot is an index that never changes.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from dataclasses import replace
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.cache.sharing import UpstreamSharing
+from dpip.cli.commands.config import apply, change
+from dpip.cli.output import Progress
+from dpip.client import control
+from dpip.client.ipc.process import read_record
+from dpip.features.published import kubo, reading
+from dpip.features.published import refresh_heads as refresh
+from dpip.features.published.indexes import Subscription
+from dpip.features.published.keep import release
+from dpip.home import Home, prepare
+from dpip.store.content_store import opened
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    import argparse
+
+
+def add_options(parser: argparse.ArgumentParser, noun: str) -> None:
+    """Add the options that `follow` reads. `noun` is "index" or "snapshot"."""
+    add = parser.add_argument
+    add("--only", action="store_true", help=f"Never ask upstream for the projects in this {noun}")
+    add("--first", action="store_true", help="Give it priority over other indexes and snapshots")
+    add("--keep", action="store_true", help=f"Store all of the {noun}, not only what is installed")
+
+
+def add_serve(*parsers: argparse.ArgumentParser) -> None:
+    """Add `--serve`."""
+    for parser in parsers:
+        parser.add_argument(
+            "--serve",
+            metavar="HOST[:PORT]",
+            help="Start the node as a gateway for others, who reach it at this address",
+        )
+
+
+def followed(config: settings.Settings) -> list[Subscription]:
+    """Return the followed indexes and snapshots, in the order of their priority."""
+    return [Subscription.parse(text) for text in config.followed_indexes]
+
+
+def follow(config: settings.Settings, wanted: Subscription, args: argparse.Namespace) -> list[str]:
+    """Follow an index with the options of `add_options`; return the new setting."""
+    wanted = replace(wanted, only=wanted.only or args.only, keep=wanted.keep or args.keep)
+    if wanted.keep:
+        _keep(config, wanted, quiet=args.quiet)
+    if str(wanted) not in config.followed_indexes:
+        wanted.marker(config.home).unlink(missing_ok=True)
+    others = [str(one) for one in followed(config) if not one.is_same(wanted)]
+    return _save(config, [str(wanted), *others] if args.first else [*others, str(wanted)])
+
+
+def unfollow(config: settings.Settings, gone: Subscription) -> list[str]:
+    """Stop following an index, and release what is kept of it; return the new setting."""
+    return _save(config, [str(one) for one in followed(config) if not one.is_same(gone)])
+
+
+def _keep(config: settings.Settings, wanted: Subscription, *, quiet: bool) -> None:
+    """Store all of an index. One without a source here is left to the node and its peers."""
+    config = replace(config, followed_indexes=(str(wanted),))
+    if not (wanted.urls or config.kubo):
+        sys.stderr.write("the node fetches what is missing from its peers: see `dpip status`\n")
+        return
+    prepare(config.home)
+    if (failure := refresh.refresh(config).get(wanted.label)) and not wanted.path(config.home):
+        raise failure
+    with Progress("fetching", unit="B", quiet=quiet) as progress:
+        reading.keep_index(config, wanted, progress.show)
+
+
+def _save(config: settings.Settings, texts: list[str]) -> list[str]:
+    # An empty list is written, too: without the setting, a default index would come back.
+    before = change(config.home, "followed_indexes", ",".join(texts))
+    if tuple(texts) != config.followed_indexes and Home(config.home).has_state():
+        with Databases(config.home) as databases:
+            databases.catalog.expire_all_pages().result()
+    if "DPIP_FOLLOWED_INDEXES" in os.environ:
+        sys.stderr.write("warning: this has no effect while DPIP_FOLLOWED_INDEXES is set\n")
+    apply(config.home, "followed_indexes", before)
+    now = {one.label: one for one in map(Subscription.parse, texts)}
+    ended = [
+        one
+        for one in followed(config)
+        if one.label not in now or (one.keep and not now[one.label].keep)
+    ]
+    if ended:
+        with opened(config.home) as archives:
+            for one in ended:
+                release(archives, one.label, only_whole=one.label in now)
+    if ended or any(one.keep or one.root for one in now.values()):
+        kubo.update_daemon(replace(config, followed_indexes=tuple(texts)), "the setting is saved")
+    return texts
+
+
+def parse_address(text: str) -> tuple[str, int | None]:
+    """Parse the value of `--serve`."""
+    try:
+        return settings.cluster_address(text)
+    except UsageError:
+        raise UsageError(f"invalid address: {text!r}", hint="use HOST or HOST:PORT") from None
+
+
+def serve(config: settings.Settings, address: str | None, command: str) -> None:
+    """Make the node listen for other machines, start it, and say how they use the index.
+
+    `command` is theirs, up to the address of the node.
+    """
+    if address is None:
+        return
+    host, port = parse_address(address)
+    port = port or config.port or settings.Settings(home=config.home).port
+    if port != config.port and control.needs_port(config.home):
+        raise UsageError(
+            f"plain pip and uv know this node by the port {config.port}, so it keeps that",
+            hint=f"leave out the port, or run `dpip setup --port {port}` first",
+        )
+    url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
+    before = change(config.home, "public_url", url)
+    change(config.home, "port", str(port))
+    if not _is_loopback(host) and _is_loopback(config.host):
+        change(config.home, "host", "::" if ":" in host else "0.0.0.0")
+    apply(config.home, "port", before)
+    node = read_record(config.home) or control.start(settings.load())
+    if urlsplit(node.url).port != port:
+        raise UsageError(
+            f"the node runs at {node.url}, not at port {port}",
+            hint="run `dpip node stop` and `dpip node start`, without DPIP_PORT",
+        )
+    sys.stderr.write(f"Others follow it with: {command}@{url}\n")
+    if UpstreamSharing(config).is_restricted():
+        sys.stderr.write(
+            "warning: this node serves only readers, because upstream needs a login\n"
+            "hint: publish from another home, or run `dpip config set share_upstream on`\n"
+        )
+
+
+def _is_loopback(host: str) -> bool:
+    return host in {"localhost", "::1"} or host.startswith("127.")

@@ -1,0 +1,494 @@
+"""`dpip snapshot`: the packages of a project under one hash, to keep or to carry elsewhere.
+
+    dpip snapshot create -o shop.car    what the projects in this folder need
+    dpip snapshot show shop.car         check the file, and list its packages
+    dpip snapshot use shop.car          import it, and install from it from now on
+    dpip snapshot list
+    dpip snapshot remove shop.car
+
+A snapshot is named by its file or by its CID. The format is in `published/snapshot.py`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip import settings
+from dpip.base import output
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.units import counted, format_size
+from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.cache.sharing import UpstreamSharing
+from dpip.cli.arguments import add_home, add_json, add_targets
+from dpip.cli.output import Progress, Table, print_result
+from dpip.cli.streams import print_summary
+from dpip.cli.text import printable
+from dpip.client import changes
+from dpip.features.prefetch import projects
+from dpip.features.prefetch.fetch import prefetch
+from dpip.features.private.changes import add_upload
+from dpip.features.private.packages import PrivatePackages
+from dpip.features.published import ipfs_content, kubo, reading
+from dpip.features.published.commands import following
+from dpip.features.published.indexes import Subscription
+from dpip.features.published.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
+from dpip.features.published.snapshot_import import (
+    BadSnapshot,
+    files_of,
+    root_of,
+    store_archive,
+    store_index,
+    verified,
+)
+from dpip.home import check_format, prepare
+from dpip.ipfs import CID
+from dpip.ipfs.disk import ArchiveBlockstore
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
+from dpip.store.content_store import NotInStore, opened, with_file_errors
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from dpip.features.prefetch.projects import InstallTask
+    from dpip.features.published.snapshot_import import VerifiedFile, VerifiedIndex
+    from dpip.ipfs import Blockstore
+    from dpip.ipfs.disk import Archives
+    from dpip.settings import Settings
+    from dpip.simple.routing import Routes
+    from dpip.store.catalog.file_records import FileRecord
+
+MAX_NAMED = 10
+"""Number of packages or problems that an error names."""
+
+
+class IncompleteSnapshot(DpipError):
+    """A snapshot was not made, because a package that the project needs is not available."""
+
+    slug = "incomplete-snapshot"
+
+
+class PrivateInSnapshot(UsageError):
+    """A snapshot has private packages, and `--include-private` is not given."""
+
+    slug = "private-in-snapshot"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the commands."""
+    actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
+    create = actions.add_parser("create", help="Make a snapshot of all that a project needs")
+    add = create.add_argument
+    add(
+        "places",
+        nargs="*",
+        metavar="PATH",
+        type=Path,
+        default=[Path()],
+        help="Lock files, requirements files, or folders with projects (default: this folder)",
+    )
+    add("-o", "--output", metavar="FILE.car", type=Path, help="Write the snapshot to a file")
+    add_targets(add)
+    add("--since", metavar="SNAPSHOT", help="Leave out of the file what an earlier snapshot has")
+    add(
+        "--include-private",
+        action="store_true",
+        help="Write private packages and those of other indexes into the file, too",
+    )
+    show = actions.add_parser("show", help="List the packages in a snapshot, and check its file")
+    use = actions.add_parser("use", help="Install from a snapshot from now on; needs no network")
+    for action in (show, use):
+        action.add_argument(
+            "snapshot", metavar="SNAPSHOT", help="FILE.car, or a CID, optionally with @GATEWAY-URL"
+        )
+    use.add_argument(
+        "--include-private",
+        action="store_true",
+        help="Add the private packages in FILE.car to those of this home",
+    )
+    following.add_options(use, "snapshot")
+    following.add_serve(create, use)
+    actions.add_parser("list", help="List the snapshots that you have made or use")
+    remove = actions.add_parser("remove", help="Stop using and keeping a snapshot")
+    remove.add_argument("snapshot", metavar="SNAPSHOT", help="FILE.car or a CID")
+    for action in (create, show, use):
+        action.add_argument("-q", "--quiet", action="store_true", help="Hide progress")
+    add_home(*actions.choices.values())
+    add_json(*actions.choices.values())
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one command; returns the exit code."""
+    config = settings.load()
+    check_format(config.home)
+    if getattr(args, "serve", None):
+        following.parse_address(args.serve)
+    _ACTIONS[args.action](config, args)
+    return 0
+
+
+# Making a snapshot
+
+
+def _create(config: Settings, args: argparse.Namespace) -> None:
+    prepare(config.home)
+    if args.output is None and (args.since or args.include_private):
+        option = "--since" if args.since else "--include-private"
+        raise UsageError(f"{option} is only for a file", hint="add -o FILE.car")
+    known: set[bytes] = set()
+    if args.output is not None:
+        output.check(args.output)
+    if args.since:
+        with opened(config.home) as archives:
+            known = blocks_of(ArchiveBlockstore(archives), CID.parse(_named(args.since).root))
+    public, private = _needed_files(config, args)
+    if is_restricted := UpstreamSharing(config).is_restricted():
+        sys.stderr.write(
+            "warning: upstream needs a login, but a home that imports this snapshot shares it\n"
+            "hint: run `dpip config set share_upstream off` there first\n"
+        )
+    with opened(config.home) as archives:
+        with Progress("hashing", unit="B", quiet=args.quiet) as progress:
+            snapshot = make_snapshot(archives, public, private, progress.show)
+        written = None
+        if args.output is not None:
+            with (
+                Progress("writing", unit="B", quiet=args.quiet) as progress,
+                with_file_errors(),
+                output.OutputFile(args.output, private=bool(private) or is_restricted) as file,
+            ):
+                written = write_car(snapshot, file, known, progress.show)
+    kubo.update_daemon(config, f"the snapshot {snapshot.root} is stored in this home")
+    summary = f"Made a snapshot of {_summary([*public, *private])}"
+    summary += f", {len(private)} private" if private else ""
+    if written is not None:
+        summary += f"; wrote {format_size(written)} to {args.output}"
+    elif not args.serve:
+        summary += "; it is in this home only, -o FILE.car writes it to a file"
+    if not args.quiet:
+        sys.stderr.write(f"{summary}\n")
+    answer = {
+        "root": str(snapshot.root),
+        "private_root": snapshot.private_root and str(snapshot.private_root),
+        "files": [file.filename for file in (*public, *private)],
+        "bytes": sum(file.size for file in (*public, *private)),
+        "written": written,
+    }
+    following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
+    if args.output is None:
+        print_result(answer, str(snapshot.root), as_json=args.json)
+    else:
+        # The file may be standard output.
+        output.report(args.output, json.dumps(answer) if args.json else str(snapshot.root))
+
+
+def _needed_files(
+    config: Settings, args: argparse.Namespace
+) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
+    """Store all files that the projects need; return the public and the private ones."""
+    tasks = projects.read(args.places, args.python, args.platform)
+    if not tasks:
+        raise UsageError(
+            f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
+            hint="name a lock file, a requirements file, or the folder of a project",
+        )
+    records = _fetch(config, tasks, quiet=args.quiet)
+    with opened(config.home) as archives, Databases(config.home) as databases:
+        has_cutoff = any(task.needs.has_cutoff for task in tasks)
+        files = _stored_files(databases, records, with_times=has_cutoff)
+        public, private = _by_audience(
+            files, databases.routes(), PrivateFiles.of(databases, archives)
+        )
+    if private and not args.include_private:
+        raise PrivateInSnapshot(
+            f"the project needs packages that are private, by URL or from another index:"
+            f" {_names(private)}",
+            hint="to write them into a file, add -o FILE.car --include-private",
+        )
+    return public, private
+
+
+def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[FileRecord]:
+    """Let the node download what is missing; return all files. Raises IncompleteSnapshot."""
+    with (
+        Progress("resolving", quiet=quiet) as reading,
+        Progress("downloading", unit="B", quiet=quiet) as loading,
+    ):
+        fetched = prefetch(tasks, config, reading.show, loading.show)
+    if problems := _listed(tasks, fetched.problems):
+        raise IncompleteSnapshot(f"the snapshot would be incomplete:{problems}")
+    if doubts := _listed(tasks, fetched.doubts):
+        sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
+    return fetched.needed
+
+
+def _listed(tasks: list[InstallTask], reasons: list[list[str]]) -> str:
+    """Return the reasons of all tasks, each on a new, indented line."""
+    lines = dict.fromkeys(
+        printable(f"{task.project}: {each}")
+        for task, found in zip(tasks, reasons, strict=True)
+        for each in found
+    )
+    return "".join(f"\n  {line}" for line in _shortened([*lines]))
+
+
+def _stored_files(
+    databases: Databases, records: Iterable[FileRecord], *, with_times: bool
+) -> list[SnapshotFile]:
+    """Return the files for a snapshot, sorted. Raises IncompleteSnapshot."""
+    by_name: dict[str, set[SnapshotFile]] = {}
+    for record in records:
+        stored = databases.catalog.archive(record.sha256 or "")
+        if stored is None:
+            raise IncompleteSnapshot(f"{record.filename} was removed from the store meanwhile")
+        uploaded = _upload_time(databases, record) if with_times else None
+        project = project_of(record.project)
+        file = SnapshotFile(project, record.filename, stored.sha256, stored.size, uploaded)
+        by_name.setdefault(file.filename, set()).add(file)
+    files: set[SnapshotFile] = set()
+    for filename, same in by_name.items():
+        if len(same) > 1:
+            sys.stderr.write(
+                f"warning: {len(same)} different files are named {printable(filename)};"
+                " only a lock file with their hashes finds them in the snapshot\n"
+            )
+        files.update(same if len(same) == 1 else map(_named_by_hash, same))
+    return sorted(files)
+
+
+def _named_by_hash(file: SnapshotFile) -> SnapshotFile:
+    """Return a file under a project of its own. On a page, it would be taken for its namesake."""
+    start = file.sha256[:32]
+    return replace(file, project=f"sha256-{start}", filename=f"sha256_{start}-0.zip")
+
+
+def _upload_time(databases: Databases, record: FileRecord) -> str | None:
+    page = databases.catalog.for_index(record.index_url).project(record.project)
+    listed = page.files if page else ()
+    return next((file.upload_time for file in listed if file.filename == record.filename), None)
+
+
+def _by_audience(
+    files: Sequence[SnapshotFile], routes: Routes, private_files: PrivateFiles
+) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
+    """Return the public and the private files. One private file makes its project private."""
+    private = {
+        file.project
+        for file in files
+        if private_files.is_private(file.sha256) or routes.source_of(file.project) != DEFAULT_SOURCE
+    }
+    return (
+        [file for file in files if file.project not in private],
+        [file for file in files if file.project in private],
+    )
+
+
+# Using a snapshot
+
+
+def _use(config: Settings, args: argparse.Namespace) -> None:
+    files: list[SnapshotFile] = []
+    if _is_file(args.snapshot):
+        root, files = _import(config, Path(args.snapshot), args)
+        wanted = Subscription("", root=str(root))
+    else:
+        wanted = _named(args.snapshot)
+    following.follow(config, wanted, args)
+    following.serve(config, args.serve, f"dpip snapshot use {wanted.root}")
+    answer = {"root": wanted.root, "imported": [file.filename for file in files]}
+    # The user compares the CID of a file with the one that its maker got.
+    print_result(answer, wanted.root, as_json=args.json)
+
+
+@contextlib.contextmanager
+def _verified(
+    path: Path, archives: Archives, databases: Databases, *, quiet: bool
+) -> Iterator[VerifiedIndex]:
+    with (
+        with_file_errors(),
+        Progress("verifying", unit="B", quiet=quiet) as progress,
+        verified(path, archives, PrivateFiles.of(databases, archives), progress.show) as index,
+    ):
+        yield index
+
+
+def _import(
+    config: Settings, path: Path, args: argparse.Namespace
+) -> tuple[CID, list[SnapshotFile]]:
+    """Verify and store the snapshot in a file; return its CID and its files."""
+    with (
+        opened(config.home) as archives,
+        Databases(config.home) as databases,
+        _verified(path, archives, databases, quiet=args.quiet) as index,
+        Progress("storing", unit="B", quiet=args.quiet) as storing,
+    ):
+        _check_private(path, index.private, databases, is_wanted=args.include_private)
+        for each in index.private:
+            # Listed first, so that a running node never takes the archive for a public one.
+            file = each.file
+            changes.change(
+                config.home,
+                add_upload,
+                path=str(each.path.absolute()),
+                project=file.project,
+                filename=file.filename,
+                sha256=file.sha256,
+            )
+            store_archive(archives, databases.catalog, each)
+        store_index(archives, databases.catalog, index, storing.show)
+    files = [each.file for each in (*index.public, *index.private)]
+    if not args.quiet:
+        sys.stderr.write(f"Imported {_summary(files)}\n")
+    return index.root, files
+
+
+def _check_private(
+    path: Path, private: Sequence[VerifiedFile], databases: Databases, *, is_wanted: bool
+) -> None:
+    """Raise unless the private files can become private packages of this home."""
+    if private and not is_wanted:
+        raise PrivateInSnapshot(
+            f"{path} has private packages: {_names(each.file for each in private)}",
+            hint="add --include-private; these names will then never come from another index",
+        )
+    routes = databases.routes()
+    if of_team := [each.file for each in private if routes.source_of(each.file.project) == TEAM]:
+        raise UsageError(
+            f"{path} has packages that come only from the team's node: {_names(of_team)}",
+            hint="import it into a home that is not a member of the team",
+        )
+    for each in private:
+        PrivatePackages(databases.state).check_file(
+            each.file.project, each.file.filename, each.file.sha256
+        )
+
+
+def _remove(config: Settings, args: argparse.Namespace) -> None:
+    gone = _named(args.snapshot)
+    was_used = any(map(gone.is_same, following.followed(config)))
+    if was_used:
+        following.unfollow(config, gone)
+    with ipfs_content.opened(config) as content:
+        was_made = content.pins.remove(CID.parse(gone.root), PIN)
+    if was_made:
+        kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this home")
+    if was_used or was_made:
+        print_summary("Removed the snapshot; `dpip store gc` frees its space")
+    else:
+        sys.stderr.write(f"warning: no snapshot {gone.root} here: see `dpip snapshot list`\n")
+    print_result({"root": gone.root, "removed": was_used or was_made}, as_json=args.json)
+
+
+# Looking at snapshots
+
+
+def _show(config: Settings, args: argparse.Namespace) -> None:
+    private: list[SnapshotFile] = []
+    if _is_file(args.snapshot):
+        with (
+            opened(config.home) as archives,
+            Databases(config.home) as databases,
+            _verified(Path(args.snapshot), archives, databases, quiet=args.quiet) as index,
+        ):
+            root, public = str(index.root), [each.file for each in index.public]
+            private = [each.file for each in index.private]
+    else:
+        root = _named(args.snapshot).root
+        with reading.opened(config, args.snapshot) as blocks:
+            public = _files_in(blocks, root)
+    files = [
+        {key: getattr(file, key) for key in ("project", "filename", "sha256", "size")}
+        | {"private": is_private}
+        for group, is_private in ((public, False), (private, True))
+        for file in sorted(group)
+    ]
+    rows = [
+        (printable(file["filename"]), format_size(file["size"]), "private" * file["private"])
+        for file in files
+    ]
+    table = Table(("file", "size", ""), rows)
+    answer = {"root": root, "files": files, "bytes": sum(file["size"] for file in files)}
+    print_result(answer, *table.lines(), as_json=args.json, table=table)
+    if not args.quiet:
+        sys.stderr.write(f"The snapshot {root} has {_summary([*public, *private])}\n")
+
+
+def _list(config: Settings, args: argparse.Namespace) -> None:
+    used = {one.root: one for one in following.followed(config) if one.root}
+    answer, rows = [], []
+    with ipfs_content.opened(config) as content:
+        made = [str(root) for root in content.pins.named(PIN)]
+        for root in dict.fromkeys([*used, *made]):
+            files = None
+            # Of a snapshot that is used by its CID, the home may have only what was installed.
+            with contextlib.suppress(NotInStore):
+                files = _files_in(content, root)
+            facts = {
+                "used": root in used,
+                "only": root in used and used[root].only,
+                "made_here": root in made,
+            }
+            state = ", ".join(key.replace("_", " ") for key, is_so in facts.items() if is_so)
+            rows.append((root, state, "not all stored" if files is None else _summary(files)))
+            size = None if files is None else sum(file.size for file in files)
+            count = None if files is None else len(files)
+            answer.append({"root": root, **facts, "file_count": count, "bytes": size})
+    # A terminal has no room for a CID and more in one line.
+    table = Table((), [(state, f"{root}\n{about}") for root, state, about in rows])
+    print_result(answer, *map("  ".join, rows), as_json=args.json, table=table)
+    if not rows:
+        print_summary("No snapshot is made or used here")
+
+
+def _files_in(blocks: Blockstore, root: str) -> list[SnapshotFile]:
+    """Return the public files of the snapshot with a CID. Raises NotInStore."""
+    try:
+        return files_of(blocks, CID.parse(root))
+    except BadSnapshot as error:
+        raise NotInStore(
+            error.message, hint="name the file of a snapshot, or a node that has it: CID@URL"
+        ) from None
+
+
+# Names and texts
+
+
+def _is_file(snapshot: str) -> bool:
+    """Return whether an argument names a file, even one that is missing, and no CID."""
+    return Path(snapshot).is_file() or (snapshot.endswith(".car") and "@" not in snapshot)
+
+
+def _named(snapshot: str) -> Subscription:
+    """Return the snapshot that an argument names; of a file, only the header is read."""
+    if _is_file(snapshot):
+        with with_file_errors():
+            return Subscription("", root=str(root_of(Path(snapshot))))
+    with contextlib.suppress(UsageError):
+        if (found := Subscription.parse(snapshot)).root:
+            return found
+    raise UsageError(
+        f"{snapshot[:200]!r} is neither a file nor the CID of a snapshot",
+        hint="see `dpip snapshot list`; an index with a name is followed by `dpip index use`",
+    )
+
+
+def _summary(files: Sequence[SnapshotFile]) -> str:
+    return f"{counted(len(files), 'file')}, {format_size(sum(file.size for file in files))}"
+
+
+def _names(files: Iterable[SnapshotFile]) -> str:
+    return ", ".join(_shortened(sorted({file.project for file in files})))
+
+
+def _shortened(items: list[str]) -> list[str]:
+    more = [f"and {len(items) - MAX_NAMED} more"] if len(items) > MAX_NAMED else []
+    return [*items[:MAX_NAMED], *more]
+
+
+_ACTIONS = {"create": _create, "show": _show, "use": _use, "list": _list, "remove": _remove}
