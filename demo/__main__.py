@@ -1,12 +1,14 @@
-"""The whole system on real packages: resolving from metadata, an index on IPFS, KOI-net events.
+"""The whole system on real packages: fast installs, a snapshot, and the three ideas behind dpip.
 
-The demo uses only the `dpip` command and HTTP, and measures every figure that it prints. Packages
-come from the index that your pip is configured with. Nodes get free ports, and homes in one
-temporary directory; both are removed at the end, also after an interrupt.
+These are resolving from metadata, an index on IPFS, and KOI-net events. The demo uses only the
+commands `dpip` and `pip`, and HTTP, and measures every figure that it prints. Packages come from
+the index that your pip is configured with. Nodes get free ports, and homes in one temporary
+directory; both are removed at the end, also after an interrupt.
 """
 
 from __future__ import annotations
 
+import importlib.util
 import json
 import os
 import signal
@@ -25,7 +27,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from demo.meter import LIMIT, Meter
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
 T = TypeVar("T")
 
@@ -56,13 +58,15 @@ class Machine:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.url = ""
-        venv.create(folder / ".venv", symlinks=os.name != "nt")
+        self.empty_environment()
         (folder / "no-links").mkdir()
         own = {
             name: value
             for name, value in os.environ.items()
             if not name.startswith("DPIP_") or name == "DPIP_INDEX_URL"
         }
+        # pip was compiled when it was installed. In a clone, dpip would be compiled at each start.
+        own.pop("PYTHONDONTWRITEBYTECODE", None)
         self.environ = own | {
             "DPIP_HOME": str(folder / "home"),
             "DPIP_CACHE_DIR": str(folder / "cache"),
@@ -70,40 +74,54 @@ class Machine:
             "DPIP_PORT": "0",
             "VIRTUAL_ENV": str(folder / ".venv"),
             # Files from the user's cache or folders would not pass through the node.
-            "PIP_NO_CACHE_DIR": "1",
+            "PIP_CACHE_DIR": str(folder / "pip-cache"),
             "PIP_FIND_LINKS": str(folder / "no-links"),
             "PIP_DISABLE_PIP_VERSION_CHECK": "1",
         }
 
-    def run(self, *words: str, **environ: str) -> subprocess.CompletedProcess[str]:
-        """Run a command of dpip, whether it succeeds or not."""
+    def empty_environment(self) -> None:
+        """Make the virtual environment anew."""
+        venv.create(self.folder / ".venv", clear=True, symlinks=os.name != "nt")
+
+    def run(
+        self, words: Sequence[str], environ: dict[str, str] | None = None, *, program: str = "dpip"
+    ) -> subprocess.CompletedProcess[str]:
+        """Run a command of dpip or pip, whether it succeeds or not."""
         with subprocess.Popen(
-            [*DPIP, *words],
-            cwd=self.folder, env=self.environ | environ, stdin=subprocess.DEVNULL,
+            [*(DPIP if program == "dpip" else self._pip()), *words],
+            cwd=self.folder, env=self.environ | (environ or {}), stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
         ) as process:  # fmt: skip
             try:
-                output = wait_for(f"the end of `dpip {words[0]}`", partial(output_of, process))
+                output = wait_for(f"the end of `{program} {words[0]}`", partial(output_of, process))
             finally:
                 # Not killed: it stops pip, which would go on writing to the folder.
                 process.terminate()
         return subprocess.CompletedProcess(process.args, process.returncode, *output)
 
-    def dpip(self, *words: str) -> str:
+    def _pip(self) -> tuple[str, str]:
+        """Return the command for pip in the environment, which has none of its own."""
+        pip = importlib.util.find_spec("pip")
+        assert pip is not None and pip.origin, "dpip requires pip"  # noqa: PT018
+        python = self.folder / ".venv" / ("Scripts" if os.name == "nt" else "bin") / "python"
+        # `pip --python` ends up here, but starts twice, which would count against pip.
+        return str(python), str(Path(pip.origin).with_name("__pip-runner__.py"))
+
+    def output(self, *words: str, program: str = "dpip") -> str:
         """Return the output of a command. Raises DemoError."""
-        done = self.run(*words)
+        done = self.run(words, program=program)
         if done.returncode:
-            raise DemoError(f"`dpip {' '.join(words)}` failed:\n{done.stderr.strip()}")
+            raise DemoError(f"`{program} {' '.join(words)}` failed:\n{done.stderr.strip()}")
         return done.stdout
 
     def ask(self, *words: str) -> Any:
         """Return the JSON output of a command."""
-        return json.loads(self.dpip(*words, "--json"))
+        return json.loads(self.output(*words, "--json"))
 
     def show(self, *words: str) -> str:
         """Print a command, and return its output."""
         say(f"{self.folder.name}$ dpip {' '.join(words)}")
-        return self.dpip(*words)
+        return self.output(*words)
 
     def remove_upstream(self) -> None:
         """Give pip and the node an index that does not exist, and no other."""
@@ -162,7 +180,7 @@ def resolve(machine: Machine) -> None:
     words += ["--only-binary", ":all:"]
     began = time.monotonic()
     with Meter() as meter:
-        done = machine.run(*words, "--format", "json", "--json", **meter.variables)
+        done = machine.run([*words, "--format", "json", "--json"], meter.variables)
     seconds = time.monotonic() - began
     if done.returncode and not meter.received:
         raise DemoError("the demo needs a package index, and pip's cannot be reached")
@@ -184,19 +202,47 @@ def resolve(machine: Machine) -> None:
         result(f"{read}; this index does not give the size of the wheels")
 
 
-def share(a: Machine, b: Machine, node_a: ExitStack, node_b: ExitStack) -> str:
-    """Let A install from the index and publish, and B install from A; return the index's name.
-
-    The two stacks stop the nodes.
-    """
-    heading("2. Node A installs from the package index")
+def install_fast(plain: Machine, a: Machine, node_a: ExitStack) -> None:
+    """Install with pip on one machine and with dpip on another; the stack stops the node."""
+    heading("2. Install as pip does, but faster. P has only pip, A has dpip")
     node_a.enter_context(a.node())
-    installed = a.install()
+    for machine, program in ((plain, "pip"), (a, "dpip")):
+        say(f"{machine.folder.name}$ {program} install {SMALL}")
+        seconds = []
+        for _ in range(2):
+            machine.empty_environment()
+            began = time.monotonic()
+            machine.output("install", SMALL, program=program)
+            seconds.append(time.monotonic() - began)
+        result("{:.1f} s with an empty cache, {:.1f} s into the next environment".format(*seconds))
+    if (found := a.installed()) != plain.installed():
+        raise DemoError("dpip has installed other packages than pip")
+    result(f"the same {len(found)} packages: {' '.join(found)}")
     result(f"{size(a.metric('dpip_archive_bytes'))} stored, each file checked by its SHA-256")
+
+
+def carry(a: Machine, closed: Machine) -> None:
+    """Let A write a snapshot, and a machine without an index or peers install from it."""
+    heading("3. A snapshot crosses an air gap. X has no index and no peers")
+    (a.folder / "requirements.txt").write_text(f"{SMALL}\n")
+    file = f"{SMALL}.car"
+    root = a.show("snapshot", "create", "requirements.txt", "-o", file).strip()
+    carried = (a.folder / file).rename(closed.folder / file)
+    result(f"one file of {size(carried.stat().st_size)}, {root}")
+    closed.remove_upstream()
+    if closed.show("snapshot", "use", file).strip() != root:
+        raise DemoError("X has imported another snapshot than A has made")
+    result("every byte checked, the same hash")
+    with closed.node():
+        if closed.install() != a.installed():
+            raise DemoError("X has installed other packages than A")
+
+
+def share(a: Machine, b: Machine, node_b: ExitStack) -> str:
+    """Let A publish, and B install from A; return the index's name. The stack stops B's node."""
+    heading("4. Node B has no upstream. It joins A over KOI-net, and follows a name of A")
     name = a.show("ipfs", "key", "gen", "demo").split()[-1]
     result(f"IPNS name {name}")
-
-    heading("3. Node B has no upstream. It joins A over KOI-net, and follows that name")
     b.remove_upstream()
     b.show("index", "use", "--only", name)
     node_b.enter_context(b.node("--first-contact", a.url))
@@ -205,7 +251,7 @@ def share(a: Machine, b: Machine, node_a: ExitStack, node_b: ExitStack) -> str:
         raise DemoError("B has an index before A has published it")
     result("subscribed to the events of A; nothing is published yet")
 
-    heading("4. A publishes an index on IPFS, and an event tells B")
+    heading("5. A publishes an index on IPFS, and an event tells B")
     say("A$ dpip index publish --key demo")
     published = a.ask("index", "publish", "--key", "demo")
     began = time.monotonic()
@@ -216,9 +262,9 @@ def share(a: Machine, b: Machine, node_a: ExitStack, node_b: ExitStack) -> str:
     wait_for("the new root", lambda: head(b) == f"/ipfs/{published['root']}")
     result(f"B has the signed record and the same root after {time.monotonic() - began:.1f} s")
 
-    heading("5. B installs from A")
+    heading("6. B installs from A")
     before = a.metric("dpip_upstream_transfers")
-    if b.install() != installed:
+    if b.install() != a.installed():
         raise DemoError("B has installed other packages than A")
     again = a.metric("dpip_upstream_transfers") - before
     result(
@@ -229,7 +275,7 @@ def share(a: Machine, b: Machine, node_a: ExitStack, node_b: ExitStack) -> str:
 
 def outlive(b: Machine, c: Machine, name: str) -> None:
     """Let C install from B, after A has stopped."""
-    heading("6. A is switched off. C is new, has no upstream, and installs from B under A's name")
+    heading("7. A is switched off. C is new, has no upstream, and installs from B under A's name")
     c.remove_upstream()
     c.show("index", "use", "--only", f"{name}@{b.url}")
     with c.node():
@@ -245,7 +291,7 @@ def head(machine: Machine) -> str | None:
 
 def find_event(machine: Machine, rid: str) -> dict[str, Any] | None:
     """Return the first event that a node has received about an object."""
-    lines = machine.dpip("peers", "events", "-n", "1000", "--json").splitlines()
+    lines = machine.output("peers", "events", "-n", "1000", "--json").splitlines()
     return next((event for event in map(json.loads, lines) if event["rid"] == rid), None)
 
 
@@ -303,10 +349,12 @@ def main() -> int:
     try:
         with ExitStack() as stack:
             scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-demo-")))
-            a, b, c = (Machine(scratch / name) for name in "ABC")
+            a, b, c, plain, closed = (Machine(scratch / name) for name in "ABCPX")
             resolve(a)
             with ExitStack() as node_a:
-                name = share(a, b, node_a, stack)
+                install_fast(plain, a, node_a)
+                carry(a, closed)
+                name = share(a, b, stack)
             outlive(b, c, name)
     except (DemoError, OSError) as error:
         # A terminal interrupts commands and nodes too, and steps then fail.

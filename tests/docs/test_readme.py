@@ -142,9 +142,12 @@ def test_the_demo_from_start_to_end_with_a_small_index(index: FixtureIndex, tmp_
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"read [\d.]+ kB from the network; the wheels are 3.0 MB", done.stdout)
     assert "received orn:ipns.name:k51" in done.stdout
-    assert done.stdout.count("flask-3.0 needed-1.0") == 3
+    assert done.stdout.count("flask-3.0 needed-1.0") == 4
+    assert done.stdout.count("s into the next environment") == 2
+    assert "X$ dpip snapshot use flask.car" in done.stdout
     downloads = [request.path for request in index.requests if request.path.endswith(".whl")]
-    assert sum("flask" in path for path in downloads) == 1
+    # Two are those of plain pip, which caches nothing from an index without TLS.
+    assert sum("flask" in path for path in downloads) == 2 + 1
     assert max(map(len, done.stdout.splitlines())) <= 100
     assert str(tmp_path) not in done.stdout
     assert not list(tmp_path.glob("dpip-demo-*"))
