@@ -95,6 +95,7 @@ REFUSED = [
     "private yank x-1.zip", "private unyank x-1.zip", "private delete x-1.zip",
     "mirror init --allow lamp", "mirror sync", "mirror status",
     "index publish", f"index use {NAME}", f"index remove {NAME}", "index refresh", "index list",
+    "private extend lamp", "private give-back acme-tool",
     "snapshot create", "snapshot list",
     *(f"snapshot {each} {CID}" for each in ("show", "use", "remove")),
     "peers list", "peers status", "peers events", "peers rids", "peers get orn:x.y:z",
