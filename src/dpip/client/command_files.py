@@ -59,6 +59,18 @@ def project_folder(command: Sequence[str], folder: Path) -> Path:
     return Path(os.path.normpath(folder / named[1])) if named else folder
 
 
+def project_folders(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[Path]:
+    """Return `folder`, and all to which options or variables may send a command's uv."""
+    found = [folder]
+    for option, *variables in (
+        ("--directory", "UV_WORKING_DIR", "UV_WORKING_DIRECTORY"),
+        ("--project", "UV_PROJECT"),
+    ):
+        names = (*option_values(command, option, *variables), *map(environ.get, variables))
+        found += [Path(os.path.normpath(base / name)) for base in found for name in names if name]
+    return list(dict.fromkeys(found))
+
+
 def project_texts(folder: Path, name: str) -> list[str]:
     """Return the text of the nearest file of a name in or above a folder; none without one."""
     paths = (parent / name for parent in (folder, *folder.parents))

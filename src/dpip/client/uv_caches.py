@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.system.programs import find_program
-from dpip.client.command_files import option_values, project_folder
+from dpip.client.command_files import option_values, project_folders
 from dpip.client.tool_settings import settings_in_scripts, settings_of_uv
 from dpip.home import Home
 
@@ -47,7 +47,7 @@ def caches_of_command(
     # A script may run uv a second time, without that option. So the usual cache counts as well.
     if environ.get("UV_NO_CACHE", "").lower() not in {"1", "true"}:
         names.append(environ.get(VARIABLE) or _configured(command, folder, environ))
-    bases = (folder, project_folder(command, folder))
+    bases = project_folders(command, folder, environ)
     return _with_uv((base / os.path.expanduser(name) for name in names for base in bases), environ)  # noqa: PTH111
 
 

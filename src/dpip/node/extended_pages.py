@@ -64,7 +64,9 @@ class ExtendedPages:
             return replace(page, name=name, is_stale=is_stale)
         page = page.filtered(lambda project: _beside(project, files), key)
         withheld = (*page.withheld, *uploads.withheld)
-        return replace(page, is_stale=page.is_stale or uploads.is_stale, withheld=withheld)
+        releases = (*page.withheld_releases, *uploads.withheld_releases)
+        is_stale = page.is_stale or uploads.is_stale
+        return replace(page, is_stale=is_stale, withheld=withheld, withheld_releases=releases)
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield all projects."""

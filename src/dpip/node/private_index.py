@@ -46,7 +46,7 @@ class PrivateIndex:
         self._pages = ExtendedPages(pages, routes)
         self._routes = routes
         self._source = source
-        self._responses = PageResponses(self, pages.rendered)
+        self._responses = PageResponses(self, pages.rendered, with_placeholders=True)
 
     async def answer(self, request: Request, name: str) -> Response:
         """Return the page of a project, or the list of projects for ""."""

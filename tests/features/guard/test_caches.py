@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -18,8 +19,9 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.client.uv_caches import KnownCache, caches_of_command, remember_caches
-from dpip.features.guard.copies import Copy, Fault, Judgement
-from dpip.features.guard.installs import Installs
+from dpip.features.guard.copies import Copy, Fault, Judgement, installed_copy
+from dpip.features.guard.environments import used_environments
+from dpip.features.guard.installs import Installs, reused_environments
 from dpip.features.guard.uv_cache import UvCache, UvCacheNotCleaned
 
 # ruff: noqa: F811 - the fixtures above
@@ -158,6 +160,9 @@ def test_pip_takes_no_page_from_its_cache(
         ("pip install --user", ".local/lib/python3.14/site-packages"),
         ("uv pip install --system", "python/lib/python3.14/site-packages"),
         ("uv sync --project app", "app/.venv/lib/python3.14/site-packages"),
+        ("uv sync --project app/members/a", "app/.venv/lib/python3.14/site-packages"),
+        ("env UV_PROJECT=app/members/a uv sync", "app/.venv/lib/python3.14/site-packages"),
+        ("uv pip install", "configured"),
         ("cd app && env UV_PROJECT_ENVIRONMENT=a/b uv sync", "app/a/b/Lib/site-packages"),
     ],
 )
@@ -169,11 +174,115 @@ def test_installs_are_found_wherever_the_command_puts_them(
     for folder in ("python/bin", "app/.venv"):
         Path(folder).mkdir(parents=True)
     Path("app/.venv/pyvenv.cfg").touch()
+    Path("uv.toml").write_text('pip.target = "configured"')
     arguments, environ = ["sh", "-c", words], {**os.environ, "PATH": f"{tmp_path}/python/bin"}
     before = Installs(arguments, environ, [])
     Path(site.format(home=tmp_path), "demo-2.0.dist-info").mkdir(parents=True)
     [copy] = Installs(arguments, environ, []).since(before)
     assert (copy.project, copy.version) == ("demo", "2.0")
+
+
+def test_variables_name_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "sub").mkdir()
+    monkeypatch.chdir(tmp_path / "sub")
+    environ = {"UV_PROJECT_ENVIRONMENT": "env", "UV_PYTHON": "other/bin/python"}
+    assert tmp_path.resolve() / "env" in used_environments(["uv", "sync"], environ)
+    assert Path("other") in used_environments(["uv", "pip", "install"], environ)
+    assert Path("other") not in used_environments(["uv", "sync"], environ)
+
+
+@pytest.mark.parametrize(
+    ("words", "is_reused"),
+    [
+        (["./my job.py"], True),
+        (["sh", "-c", "uvx demo"], True),
+        (["uv", "run", "my job.py"], True),
+        (["demo", "run"], False),
+    ],
+)
+def test_a_kept_environment_is_found_however_uv_is_started(
+    words: list[str], is_reused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("my job.py").write_text("#!/usr/bin/env -S uv run --script\n")
+    kept = kept_environment(tmp_path, "my-job-0123", {}).parent
+    found = reused_environments(words, {}, [UvCache.read(KnownCache(tmp_path, ""))])
+    assert found == ({kept} if is_reused else set())
+
+
+def kept_environment(cache: Path, name: str, origin: dict[str, object]) -> Path:
+    """Make an environment with demo 2.0 in a cache; return the package's `.dist-info`."""
+    info = cache / "environments-v2" / name / "demo-2.0.dist-info"
+    info.mkdir(parents=True)
+    (info.parent / "pyvenv.cfg").touch()
+    (info / "direct_url.json").write_text(json.dumps(origin))
+    (cache / "CACHEDIR.TAG").write_text("Signature: 8a477f597d28d172789f06886806bc55")
+    return info
+
+
+@pytest.mark.process
+def test_a_private_tool_from_its_repository_stays_in_the_cache(home: Path, cache: Path) -> None:
+    own = kept_environment(cache, "a", {"url": "https://git.example/demo", "vcs_info": {}})
+    remember_caches(home, [KnownCache(cache, "")])
+    with node(home) as running:
+        command(home, "rules", "route", "set", "demo", "private")
+        running.run_tasks("guard: caches of uv")
+        assert own.exists()
+        command(home, "block", "demo==2.0", "--why", "steals tokens")
+        assert not own.exists()
+
+
+def test_a_wheel_is_not_believed_about_itself(tmp_path: Path) -> None:
+    info = kept_environment(tmp_path, "a", {"url": tmp_path.as_uri(), "dir_info": {}})
+    (info / "METADATA").write_text("Name: demo\nVersion: 3.0\n")
+    for name, is_own in (("Demo", True), ("application", False)):
+        (tmp_path / "pyproject.toml").write_text(f"project.name = '{name}'")
+        copy = installed_copy("demo", "2.0", info, tmp_path)
+        assert (copy.version, copy.is_own_build) == ("3.0", is_own)
+
+
+def test_an_archive_whose_name_says_no_project_is_found_by_its_hash(tmp_path: Path) -> None:
+    kept_environment(tmp_path, "other", {})
+    folder, sha256 = tmp_path / "sdists-v9/url/0123", "a" * 64
+    (folder / "built").mkdir(parents=True)
+    (folder / "built/tool-1.0-py3-none-any.whl").touch()
+    (folder / "revision.http").write_text(f"{sha256} https://host.example/v1.0.tar.gz ")
+    [copy] = UvCache.read(KnownCache(tmp_path, "")).downloads(lambda _: False, [sha256])
+    assert (copy.project, copy.version, copy.hashes) == ("tool", "1.0", [sha256])
+
+
+@pytest.mark.process
+def test_a_cached_page_of_an_extra_index_gives_no_private_name(home: Path, cache: Path) -> None:
+    with FixtureIndex() as extra, node(home):
+        extra.switches.max_age = 600
+        extra.add("acme", wheel("acme", "9.0"))
+        install = ("pip", "install", "--target=site", "--index", extra.url, "acme")
+        assert uv(*install, "--dry-run")
+        command(home, "rules", "route", "set", "acme", "private")
+        assert dpip("run", "--", str(require("uv")), *install).returncode
+    assert not list(Path("site").glob("acme*"))
+
+
+@pytest.mark.process
+def test_the_uploads_of_an_extended_project_are_known_files(home: Path, cache: Path) -> None:
+    patched = wheel("demo", "2.0+acme1")
+    Path("up").mkdir()
+    Path("up", patched.filename).write_bytes(patched.content)
+    install = ("run", "--", str(require("uv")), "pip", "install", "-t", "site", "demo==2.0+acme1")
+    with node(home, DPIP_COOLDOWN="7 days"):
+        command(home, "private", "extend", "demo")
+        command(home, "private", "import", "up")
+        done = dpip(*install)
+        assert (done.returncode, "dpip: warning" in done.stderr) == (0, False), done.stderr
+        command(home, "block", patched.sha256, "--why", "steals tokens")
+        assert not list(cache.rglob("demo-*.dist-info"))
+
+
+@pytest.mark.process
+def test_with_rules_dpip_still_does_the_job_itself(home: Path) -> None:
+    with node(home, DPIP_COOLDOWN="7 days"):
+        assert "dpip has done the job" in dpip("download", "-v", "demo").stderr
+    assert [path.name for path in Path().glob("*.whl")] == [OLD.filename]
 
 
 def test_the_caches_of_a_command(tmp_path: Path) -> None:
@@ -188,6 +297,8 @@ def test_the_caches_of_a_command(tmp_path: Path) -> None:
     assert folders("env", "UV_CACHE_DIR=set", "uv", UV_CACHE_DIR="usual") == ["set", "usual"]
     (tmp_path / "job.py").write_text("# /// script\n# tool.uv.cache-dir = 'inline'\n# ///\n")
     assert folders("uv", "run", "job.py") == ["inline", "own"]
+    elsewhere = caches_of_command(["uv", "--cache-dir=c"], tmp_path, {"UV_WORKING_DIR": "app"})
+    assert tmp_path.resolve() / "app/c" in [each.folder for each in elsewhere]
     assert "set" in folders("sh", "-c", "UV_CACHE_DIR='set' uv sync")
 
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 import re
 import runpy
+import shlex
 import subprocess
 import sys
 import venv
@@ -25,6 +26,7 @@ from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
+from dpip.client.shell_files import script_path
 from dpip.features.guard.guarantees import (
     GUARANTEES,
     Cell,
@@ -228,6 +230,10 @@ def tried(cells: Sequence[Cell], index: CachedIndex, *, with_rules: bool) -> dic
         else:
             # First, because uv then keeps its downloads under other keys.
             patch.setenv("DPIP_NODE", do("setup").split()[1])
+            # As a new shell does.
+            for line in script_path("user", os.environ).read_text().splitlines():
+                if line.startswith("export "):
+                    patch.setenv(*shlex.split(line)[1].split("=", 1))
         for case in cases:
             case.prepare()
         if with_rules:

@@ -110,6 +110,27 @@ def test_a_tool_that_reads_no_metadata_gets_the_reason_and_no_cached_file(
         assert (code != 0, BLOCKED in output) == (True, True), output
 
 
+def test_uploads_have_placeholders_and_are_not_hidden_by_one(running: LocalNode) -> None:
+    built = wheel("young", "2.0")
+    uploads = {built.filename.replace("py3", "py2.py3"): built}
+    uploads |= {each.filename: each for each in (wheel("lamp", "2.0+a"), wheel("acme", "1.0"))}
+    for name in ("lamp", "young"):
+        command(running.home, "private", "extend", name)
+    Path("up").mkdir()
+    for filename, archive in uploads.items():
+        Path("up", filename).write_bytes(archive.content)
+    command(running.home, "private", "import", "up")
+    for subject in ("lamp==2.0", "acme"):
+        block(running, subject)
+    for index in ((), ("--index", f"{running.url}/private/")):
+        # Upstream's file of this release is in cooldown.
+        code, output = install("uv", running, *index, "young==2.0")
+        assert code == 0, output
+        for requirement in ("lamp==2.0+a", "acme"):
+            code, output = install("uv", running, *index, requirement)
+            assert (code, "steals tokens" in output) == (1, True), output
+
+
 def test_other_clients_get_no_placeholder(running: LocalNode) -> None:
     block(running, "lamp==2.0")
     for agent in ("poetry/2.1", "pip/26.3 dpip/0.1.0", 'pip/23.1.2 {"ci":null}'):

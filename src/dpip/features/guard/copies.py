@@ -3,9 +3,9 @@
 A copy is installed in an environment, unpacked in a cache, or downloaded into a folder. Commands
 find and read copies, because the node may run in a sandbox. The node judges them (`judge.py`).
 
-Only standards are read: the name of a `.dist-info` folder, its `WHEEL` and its `direct_url.json`
-(PEP 610). None of them records the hash of a file from an index, so the tags have to say which
-file of a release it was.
+Only standards are read: the name of a `.dist-info` folder, its `METADATA`, its `WHEEL` and its
+`direct_url.json` (PEP 610). None records the hash of a file from an index, so the tags have to say
+which file of a release it was.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from dpip.base.http.urls import without_credentials
+from dpip.client.project_indexes import read_toml, table
 from dpip.features.guard.rules import version_of
-from dpip.simple.names import project_from_filename
+from dpip.simple.names import normalize, project_from_filename
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
@@ -122,7 +123,9 @@ class NodeJudge:
 def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
     """Read the `.dist-info` folder of a package. What is missing or invalid stays unknown."""
     tags = re.findall(r"(?m)^Tag: *(\S+)", beginning(info / "WHEEL").decode("latin-1"))
-    copy = Copy(project, version, str(place), tags)
+    # Installers check this version against the file's name, but not the one in the folder's name.
+    stated = re.search(rb"(?mi)^Version: *([!-~]+)", beginning(info / "METADATA"))
+    copy = Copy(project, stated[1].decode() if stated else version, str(place), tags)
     try:
         origin = json.loads(beginning(info / "direct_url.json"))
         url = without_credentials(origin["url"])
@@ -137,10 +140,18 @@ def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
 
     path = url2pathname(urlsplit(url).path)
     # A wheel can bring its own `direct_url.json`, so "dir_info" alone is not believed.
-    is_project = any(os.path.isfile(f"{path}/{name}") for name in SOURCE_TREE)  # noqa: PTH113
+    is_project = _is_folder_of(project, Path(path, str(origin.get("subdirectory", ""))))
     # uv records no hash.
     hashes = hashes or _hashes_of(Path(path))
     return copy._replace(url=url, hashes=hashes, is_own_build=is_project)
+
+
+def _is_folder_of(project: str, folder: Path) -> bool:
+    """Return whether a folder has a project that does not say that it has another name."""
+    if not any(os.path.isfile(folder / name) for name in SOURCE_TREE):  # noqa: PTH113
+        return False
+    named = table(read_toml(folder / "pyproject.toml"), "project").get("name", project)
+    return normalize(str(named)) == project
 
 
 def archive_copy(path: Path) -> Copy:

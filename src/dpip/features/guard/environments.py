@@ -1,6 +1,6 @@
 """The environments of commands that run through the node.
 
-This is imported before each install, so it uses only the standard library.
+This is imported before each install, so it must be quick to import.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.client.command_files import project_folders
 from dpip.home import Home
 from dpip.simple.names import normalize
 
@@ -34,16 +35,20 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
         if environ.get(name):
             yield Path(environ[name])
     words = [part for word in command for part in word.split("=", 1)]
-    for option, value in pairwise(["--python", *words]):
-        if option in {"--target", "-t", "--prefix", "--python", "-p"}:
+    options = list(pairwise(["--python", *words]))
+    if "pip" in words:
+        options += [("--python", environ.get(name, "")) for name in ("UV_PYTHON", "PIP_PYTHON")]
+    for option, value in options:
+        if value and option in {"--target", "-t", "--prefix", "--python", "-p"}:
             path = Path(value)
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
-        elif option in {"--project", "--directory"}:
-            yield Path(value, ".venv")
     names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
     yield from (folder for folder in _tool_environments(command, environ) if folder.name in names)
     with contextlib.suppress(OSError):
-        yield from (folder / ".venv" for folder in (Path.cwd(), *Path.cwd().parents))
+        # The environment is at the root of a project or workspace, which may be further up.
+        for start in project_folders(command, Path.cwd(), environ):
+            for name in {".venv", environ.get("UV_PROJECT_ENVIRONMENT") or ".venv"}:
+                yield from (folder / name for folder in (start, *start.parents))
 
 
 def _tool_environments(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:

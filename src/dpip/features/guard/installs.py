@@ -17,8 +17,9 @@ import platformdirs
 
 from dpip.base.http.pip_config import settings_on
 from dpip.client.command_files import option_values, read_files
-from dpip.client.processes import package_tool
-from dpip.features.guard.copies import archive_copy, installed_copy
+from dpip.client.project_indexes import table
+from dpip.client.tool_settings import settings_of_uv
+from dpip.features.guard.copies import archive_copy, beginning, installed_copy
 from dpip.features.guard.environments import installed, used_environments, uv_tools
 from dpip.simple.names import normalize, project_from_filename
 
@@ -92,10 +93,14 @@ def reused_environments(
     uv leaves no trace of that. But it names the environment of a script after it, and that of a
     tool has a package which the command names.
     """
-    if package_tool(command) != "uv" or not ("run" in command or Path(command[0]).stem == "uvx"):
+    # A script may name uv in its first line.
+    first_line = beginning(Path(command[0]), 256).partition(b"\n")[0].decode("latin-1")
+    words = {Path(word).stem for word in _words([*command, first_line])}
+    if "uvx" not in words and not {"uv", "run"} <= words:
         return set()
     texts = [*command[1:], *read_files(command, Path.cwd(), environ).texts]
     words = set(re.findall(r"\w[\w.-]*", " ".join(texts)))
+    words |= {re.sub(r"\W+", "-", Path(word).stem) for word in command if os.path.isfile(word)}  # noqa: PTH113
     names = {project_from_filename(word) or normalize(word.removesuffix(".py")) for word in words}
     return {
         place
@@ -120,6 +125,8 @@ def _places(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     words = _words(command)
     words += [value for name, value in environ.items() if name.startswith(_WITH_FOLDERS)]
     words += [each.get(key, "") for each in pip.values.values() for key in _PIP_FOLDERS]
+    for document in settings_of_uv(command, Path.cwd(), environ).values():
+        words += [value for value in table(document, "pip").values() if isinstance(value, str)]
     paths = [Path(os.path.expanduser(word)) for word in words]  # noqa: PTH111
     bases = _folders([Path(), *paths])[:MAX_BASES]
     named = [base / path for base in bases for path in paths]

@@ -60,6 +60,7 @@ CLEAN_TIMEOUT = 40.0
 _BUCKETS = "*-v[0-9]*"
 """uv's manual says that each part of a cache has a version. Any other folder is not uv's."""
 _ARCHIVE_URL = re.compile(r"https?://[!-~]{1,2000}?\.(?:whl|tar\.gz|zip)(?!\.metadata)")
+_ARCHIVE = re.compile(r"\.(?:whl|tar\.gz|zip)")
 
 
 class UvCacheNotCleaned(DpipError):
@@ -150,9 +151,14 @@ class UvCache:
                 continue
             url = without_credentials(urls.pop())
             filename = unquote(url.rpartition("/")[2])
-            project = project_from_filename(filename)
-            if project and (is_wanted(project) or any(each in hashes for each in noted)):
+            project, has_hash = project_from_filename(filename), any(h in hashes for h in noted)
+            if project and (has_hash or is_wanted(project)):
                 yield Copy(project, version_of(project, filename), path, url=url, hashes=noted)
+            elif has_hash:
+                # A name such as v1.0.tar.gz says no project, but what uv has built beside it does.
+                for entry in self.entries:
+                    if entry.place.is_relative_to(Path(path).parent):
+                        yield Copy(entry.project, entry.version, path, url=url, hashes=noted)
 
     def forbidden(self, judge: Judge) -> list[Judgement]:
         """Return what uv could install or run from this cache against the rules."""
@@ -172,7 +178,9 @@ class UvCache:
         if entry.info is not None:
             copy = installed_copy(entry.project, entry.version, entry.info, entry.place)
         if entry.place in self.environments:
-            return copy
+            # The user has named a repository, from which uv would only build the same again.
+            is_repository = bool(copy.url) and not _ARCHIVE.search(copy.url)
+            return copy._replace(is_own_build=True) if is_repository else copy
         # Only an installer may say where a package is from. So here, nothing tells the user's build
         # of a private project from a stranger's wheel. But a download has a note, which is judged.
         return copy._replace(url="", hashes=(), is_own_build=True)

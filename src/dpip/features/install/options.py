@@ -77,6 +77,8 @@ _SWITCHES = {
 }
 _NO_OPTIONS = frozenset({"config-file", "version", "help"})
 """Variables such as PIP_VERSION, which pip does not take for options."""
+_REFRESH = "refresh-package"
+"""dpip sets it itself in a home with private packages. Its own way asks for each page anyway."""
 
 Place = Literal["setting", "argument", "file"]
 
@@ -188,7 +190,7 @@ def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) ->
         name = _ALIASES.get(key) or _NEGATIONS.get(key, key)
         is_for_other = any(name in each for each in HANDLED.values())
         is_for_other &= name not in HANDLED[options.command] and name not in FOR_TAGS
-        if not value or key in _NO_OPTIONS or is_for_other:
+        if not value or key in {*_NO_OPTIONS, _REFRESH} or is_for_other:
             continue
         if name != "only-binary":  # the only one that adds to an earlier section
             found = [each for each in found if each.name != name]

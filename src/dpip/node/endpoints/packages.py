@@ -40,7 +40,8 @@ class PackageHandlers:
     def project_pages(self, view: View) -> Endpoint:
         """Build what answers `/simple/<name>`."""
         plain = self.pages(view)
-        extended = PageResponses(self._with_uploads(view), self.core.pages.rendered)
+        rendered = self.core.pages.rendered
+        extended = PageResponses(self._with_uploads(view), rendered, with_placeholders=True)
 
         async def answer(request: Request, name: str) -> Response:
             # uv writes down the index that it has asked. Other tools that lock may have this one

@@ -147,6 +147,9 @@ class RelayedFiles:
             # The public index must not learn a private name, nor send a stranger's file under it.
             if self._is_private_at_public_index(request, name):
                 raise FileNotFound(f"{name!r} has another source than the public index")
+            # A tool may have kept an extra index's page from before the name was private.
+            if not await self._may_be_from_its_indexes(request, name):
+                raise FileNotFound(f"{name!r} has another source than this index")
             raise NotForPackages(f"no stored page lists {request.filename}")
         return await self._serve_listed(request, listed, command_has_hash=bool(sha256))
 
@@ -206,6 +209,13 @@ class RelayedFiles:
 
     def _is_private_at_public_index(self, request: ToolRequest, name: str) -> bool:
         return self._index.is_private(name) and self._defaults.is_at_public_index(request.location)
+
+    async def _may_be_from_its_indexes(self, request: ToolRequest, name: str) -> bool:
+        """Return False for a private name that none of the command's indexes on a host may have."""
+        if request.context.is_direct or not self._index.is_private(name):
+            return True
+        pages = [PageAddress(url, name) for url in request.context.indexes]
+        return not pages or any([await self._relayed_pages.may_ask(request, p) for p in pages])
 
     async def _is_refuted(self, request: ToolRequest, sha256: str) -> bool:
         """Return whether the digest in a URL of the public index shows that a hash is not its own.

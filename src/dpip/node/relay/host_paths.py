@@ -138,7 +138,9 @@ class HostPaths:
         if not location:
             raise FileNotFound("there is nothing at /upstream/")
         if (name := project_of_placeholder(location)) is not None:
-            return await answer_for_placeholder(self._pages, name, location)
+            extended = ExtendedPages(self._pages, self._routes)
+            pages = extended if self._rules.for_readers else self._pages
+            return await answer_for_placeholder(pages, name, location)
         if (written := self._defaults.project_in(location)) is not None:
             if (redirect := redirect_to_normalized(http, written)) is not None:
                 return redirect

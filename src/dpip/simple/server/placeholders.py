@@ -16,6 +16,7 @@ its cache would install it for an exact version.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -28,7 +29,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import uncached
 from dpip.simple.codecs import render, served_urls
-from dpip.simple.model import File, is_valid_name
+from dpip.simple.model import File, is_valid_name, version_in
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import FileNotFound
@@ -72,6 +73,10 @@ def render_with_placeholders(
 ) -> RenderedPage:
     """Render a page as `render` does, with placeholders whose links start with `folder`. Blocks."""
     project, placeholders = page.content.project, _placeholders(page)
+    # An extended project may have a release from two pages. uv would prefer the placeholder.
+    for file in project.files:
+        with contextlib.suppress(InvalidVersion):
+            placeholders.pop(Version(version_in(file.filename) or ""), None)
     finals = [version for version in placeholders if not version.is_prerelease]
     if tool == "pip" and finals and not project.files:
         # pip never says why a release is yanked, but it tries one that is not.
