@@ -70,7 +70,7 @@ class Case:
         self.archive: Archive = aged(
             wheel(name, "2.0"), 1 if cell.rule is RuleKind.COOLDOWN else 30
         )
-        is_elsewhere = cell.source in {Source.EXTRA_INDEX, Source.URL}
+        is_elsewhere = cell.source in {Source.EXTRA_INDEX, Source.EXTRA_LOCK, Source.URL}
         host = extra if is_elsewhere else index
         host.add(name, self.archive)
         self._url = host._file_url(self.archive)
@@ -106,8 +106,10 @@ class Case:
     def _with_pip(self) -> Sequence[str]:
         target, pip = ("--target", "site"), str(require("pip"))
         match self.cell.source:
-            case Source.LOCK:
-                self._write("locked.txt", f"{self.name}==2.0 --hash=sha256:{self.archive.sha256}")
+            case Source.LOCK | Source.EXTRA_LOCK:
+                lines = [f"--extra-index-url {self._extra}"] * (self.cell.source is not Source.LOCK)
+                lines.append(f"{self.name}==2.0 --hash=sha256:{self.archive.sha256}")
+                self._write("locked.txt", "\n".join(lines))
                 return (*target, "-r", "locked.txt")
             case Source.OTHER_CACHE:
                 self._run(pip, "download", "--dest", "../downloads", self._url)
@@ -120,7 +122,7 @@ class Case:
     def _with_uv(self) -> Sequence[str]:
         install, sync = ("uv", "pip", "install"), ("uv", "sync", "--frozen")
         match self.cell.source:
-            case Source.LOCK:
+            case Source.LOCK | Source.EXTRA_LOCK:
                 self._lock()
                 return sync
             case Source.UV_CACHE:
@@ -164,6 +166,8 @@ class Case:
 
     def _lock(self) -> None:
         project = f"[project]\nname = 'x'\nversion = '0'\ndependencies = ['{self.name}']\n"
+        if self.cell.source is Source.EXTRA_LOCK:
+            project += f"[[tool.uv.index]]\nurl = '{self._extra}'\n"
         self._write("pyproject.toml", project)
         self._run("uv", "lock", "--no-cache")
 

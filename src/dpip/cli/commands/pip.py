@@ -369,12 +369,17 @@ def _link_to_node(loaded: Settings) -> NodeLink:
 
 def _go_without_node_or_raise(loaded: Settings, error: DpipError, fallback: str) -> None:
     """Warn that the command runs without the node because of an error, or raise that error."""
+    from dpip.client.control import needs_port
+
     if _may_go_without_node(loaded, error):
         state = "not cached" if isinstance(error, BypassesNode) else "no node"
         sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
     elif _has_rules(loaded):
         # Otherwise a node that cannot start would leave the user no way to install anything.
         hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
+        if needs_port(loaded.home):
+            # The user's own settings lead to the node too.
+            hint += ", after `dpip setup --undo`"
         raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
     else:
         raise error

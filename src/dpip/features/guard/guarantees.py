@@ -32,6 +32,7 @@ class Source(enum.StrEnum):
     EXTRA_INDEX = "an extra index"
     URL = "a URL or pylock.toml"
     LOCK = "a lock file"
+    EXTRA_LOCK = "a lock file for an extra index"
     UV_CACHE = "uv's cache"
     KEPT = "uv's environment of a script or tool"
     OTHER_CACHE = "a cache that dpip does not know"
@@ -73,6 +74,7 @@ _BLOCKS: dict[Source, _Row] = {
     Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
     Source.URL:         (_NO,   _NO,   _OPEN, _OPEN, None),
     Source.LOCK:        (_NO,   _NO,   _NO,   _NO,   _NO),
+    Source.EXTRA_LOCK:  (_NO,   _NO,   _OPEN, _OPEN, None),
     Source.UV_CACHE:    (None,  _NO,   None,  _NO,   None),
     Source.KEPT:        (None,  _NO,   None,  _NO,   None),
     Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, None),
@@ -84,6 +86,7 @@ _COOLDOWN: dict[Source, _Row] = {
     Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
     Source.URL:         (_TOLD, _TOLD, _OPEN, _OPEN, None),
     Source.LOCK:        (_TOLD, _TOLD, _NO,   _OPEN, None),
+    Source.EXTRA_LOCK:  (_TOLD, _TOLD, _OPEN, _OPEN, None),
     Source.UV_CACHE:    (None,  _TOLD, None,  _OPEN, None),
     Source.KEPT:        (None,  _TOLD, None,  _OPEN, None),
     Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, None),
@@ -94,6 +97,7 @@ _PRIVATE: dict[Source, _Row] = {
     Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
     Source.URL:         (_TOLD, _TOLD, _OPEN, _OPEN, None),
     Source.LOCK:        (_NO,   _NO,   _NO,   _NO,   None),
+    Source.EXTRA_LOCK:  (_NO,   _TOLD, _OPEN, _OPEN, None),
     Source.UV_CACHE:    (None,  _NO,   None,  _NO,   None),
     Source.KEPT:        (None,  _NO,   None,  _NO,   None),
     Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, None),
@@ -135,6 +139,8 @@ def gap_lines() -> Iterator[str]:
     yield f"not guarded (see {PAGE}):"
     for (who, named), each_source in sources.items():
         yield f"    {who}, {named}: {'; '.join(each_source)}"
+    yield f"    {Way.PIP}, all rules: any index that -i names, also in a requirements file"
+    yield f"    {Way.UV}, all rules: an older uv, or one that lacks the variables of `dpip setup`"
     yield f"    {Way.PACKED}, all rules: a machine without a running node"
 
 

@@ -20,7 +20,6 @@ from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line, version_of
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.routing import project_of, uploads_of
 from dpip.store.catalog.file_records import BY_URL
 
 if TYPE_CHECKING:
@@ -96,7 +95,7 @@ class RulesJudge:
         projects, unknown = set[str](), []
         for sha256 in self._guard.policy.by_hash:
             names = {name for guard in self._guards.all() for name, _ in guard.listings(sha256)}
-            projects.update(map(project_of, names))
+            projects |= names
             if not any(names):
                 unknown.append(sha256)
         return projects, unknown
@@ -104,8 +103,7 @@ class RulesJudge:
     def _files(self, copy: Copy) -> list[FileRecord]:
         """Return the files of all indexes that a copy may have come from."""
         name, release = copy.project, Subject(copy.project, copy.version).key
-        pages = (name, uploads_of(name))
-        known = [f for page in pages for f in self._guard.catalog.files_of_all_indexes(page)]
+        known = self._guard.catalog.files_of_all_indexes(name)
         files = [f for f in known if Subject(name, version_of(name, f.filename)).key == release]
         if copy.url:
             filename = unquote(urlsplit(copy.url).path.rpartition("/")[2])
