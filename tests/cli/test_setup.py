@@ -153,10 +153,10 @@ def test_uv_in_a_home_with_private_packages(
             "acme was not found"
             in in_new_shell("uv", "add", "--offline", "--no-sync", "acme").stderr
         )
-        assert "403" in in_new_shell(*uv, "add", "acme").stderr
-        assert (
-            "403" in in_new_shell(*uv, "pip", "compile", "private.in", "-o", "pylock.toml").stderr
-        )
+        for words in (("add", "acme"), ("pip", "compile", "private.in", "-o", "pylock.toml")):
+            done = in_new_shell(*uv, *words)
+            assert done.returncode != 0
+            assert "a lock file must not name this index" in " ".join(done.stderr.split())
     assert index.count("/simple/acme") == 0
 
 

@@ -81,7 +81,8 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
         assert maintain(archives, hot_size=0).dropped == 1, (
             "the first archive stays as a recipe alone"
         )
-    token = dpip("private", "token", "add", "ci", **known).stdout.strip()
+    # Upstream has a project of this name too, so the token has to name it.
+    token = dpip("private", "token", "add", "ci", "--project", "acme-tool", **known).stdout.strip()
     assert dpip("rules", "route", "set", "secret-*", "private", **known).returncode == 0
     assert dpip("rules", "route", "set", "torch", OTHER_INDEX, **known).returncode == 0
     assert dpip("block", "evil==1.0", "--why", "steals keys", **known).returncode == 0

@@ -313,4 +313,5 @@ async def test_uv_cannot_use_a_node_for_an_index_with_two_hosts_of_files(office:
     (settings / "uv.toml").write_text("".join(f"{key} = {text}\n" for key, text in values.items()))
     # uv asks nobody, so no node could make up for it.
     done = await asyncio.to_thread(uv, "sync", "--frozen")
-    assert f"`{file_at(index)}` does not match the `artifact-base-url` prefix" in done.stderr
+    said = " ".join(done.stderr.split())
+    assert f"`{file_at(index)}` does not match the `artifact-base-url` prefix" in said
