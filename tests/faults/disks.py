@@ -22,6 +22,10 @@ FLAG = "OWN_MOUNTS"
 EXT4_IOC_SHUTDOWN = 0x8004587D
 WITHOUT_FLUSHING = 2
 
+MAKE_EXT4 = ("mkfs.ext4", "-q", "-b", "4096")
+"""With the block size of real disks. A small image would get blocks of 1 KiB, of which SQLite
+reserves too few for its shared memory: opening a database on a nearly full one ends in SIGBUS."""
+
 
 def in_own_mounts(request: pytest.FixtureRequest) -> bool:
     """Run this test again in a mount namespace of its own; return whether this is that run.
@@ -78,7 +82,7 @@ class LoopDisk:
         mount.mkdir()
         with image.open("wb") as file:
             file.truncate(size)
-        subprocess.run(["mkfs.ext4", "-q", "-m", "0", image], check=True)
+        subprocess.run([*MAKE_EXT4, "-m", "0", image], check=True)
         device = _output("losetup", "--find", "--show", str(image))
         try:
             subprocess.run(["mount", device, mount], check=True)

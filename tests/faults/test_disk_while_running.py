@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from tests.faults.disks import MAKE_EXT4
 from tests.faults.test_background_work import ask
 from tests.faults.test_upstream_faults import pip_succeeds
 from tests.faults.upstream import FaultyIndex
@@ -26,7 +27,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     with image.open("wb") as file:
         file.truncate(64 * 2**20)
     try:
-        subprocess.run(["mkfs.ext4", "-q", "-F", str(image)], check=True, capture_output=True)
+        subprocess.run([*MAKE_EXT4, "-F", str(image)], check=True, capture_output=True)
         mount = ["mount", "-o", "loop", str(image), str(place)]
         subprocess.run(mount, check=True, capture_output=True)
     except (OSError, subprocess.CalledProcessError):
