@@ -155,6 +155,10 @@ def test_pip_takes_no_page_from_its_cache(
     [
         ("pip install --an-option-of-tomorrow=there", "there"),
         ("pip install -tthere", "there"),
+        ("pip install -t 'over there'", "over there"),
+        ("pip install -t $PWD/out/there", "out/there"),
+        ("pip install -t $(pwd)/out/there", "out/there"),
+        ('pip install -t "${HOME}/out/there"', "out/there"),
         ("pip install --prefix there", "there/lib/python3.14/site-packages"),
         ("pip install --root there", "there{home}/python/lib/python3.14/site-packages"),
         ("pip install --user", ".local/lib/python3.14/site-packages"),
@@ -180,6 +184,35 @@ def test_installs_are_found_wherever_the_command_puts_them(
     Path(site.format(home=tmp_path), "demo-2.0.dist-info").mkdir(parents=True)
     [copy] = Installs(arguments, environ, []).since(before)
     assert (copy.project, copy.version) == ("demo", "2.0")
+
+
+@pytest.mark.process
+def test_what_a_command_names_is_searched_for_blocked_releases(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    places = ("app/.venv", "chosen", "started", "on-path", "linked", "tools/demo")
+    for place in (*places, "unnamed"):
+        Path(place, "lib/python3/site-packages/demo-2.0.dist-info").mkdir(parents=True)
+        Path(place, "pyvenv.cfg").write_text("home = /")
+        Path(place, "bin").mkdir()
+        Path(place, "bin", f"{Path(place).name}-job").touch(0o755)
+    Path("links").mkdir()
+    Path("links/linked-job").symlink_to("../linked/bin/linked-job")
+    Path(NEW.filename).write_bytes(NEW.content)
+    folders = (os.path.realpath(each) for each in ("on-path/bin", "links"))
+    monkeypatch.setenv("PATH", os.pathsep.join([*folders, os.environ["PATH"]]))
+    monkeypatch.setenv("UV_TOOL_DIR", os.path.realpath("tools"))
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    script = (
+        "exit; cd app; uv pip install -p chosen demo; env started/bin/started-job;"
+        " on-path-job; linked-job; uv tool upgrade --all"
+    )
+    with node(home):
+        said = dpip("run", "--", "sh", "-c", script).stderr
+        gone = dpip("run", "--", "sh", "-c", f"exit; uvx -n --from ./{NEW.filename} demo")
+    assert [place for place in places if f"{place}: demo==2.0 is blocked" not in said] == []
+    assert "unnamed" not in said
+    assert gone.returncode == 1
 
 
 def test_variables_name_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,13 @@ from typing import TYPE_CHECKING
 
 from dpip.features.guard.copies import Fault, NodeJudge
 from dpip.features.guard.environments import remember_environments, used_environments
-from dpip.features.guard.installs import Installs, copies_in, reused_environments
+from dpip.features.guard.installs import (
+    Installs,
+    archives_to_run,
+    copies_in,
+    named_environments,
+    reused_environments,
+)
 from dpip.features.guard.rules import PackageBlocked, short_line
 from dpip.features.guard.uv_cache import UvCache, urls_in
 
@@ -48,6 +54,8 @@ class CheckedRun:
         remember_environments(home, {Path(copy.place) for copy in new} - kept)
         reused = copies_in(reused_environments(self._command, os.environ, caches))
         new += [copy for copy in reused if copy not in new]
+        seen = {copy.project for copy in new}
+        new += [c for c in archives_to_run(self._command, os.environ) if c.project not in seen]
         old = [copy for copy in copies_in(environments) if copy not in new]
         of_new = judge.examine(new, urls_in(caches, new), are_new=True)
         # dpip's Python runs pip for others. The node seldom knows its packages, which need no note.
@@ -55,7 +63,10 @@ class CheckedRun:
         own = [copy for copy in old if copy.place == unchosen]
         # Without uv's notes: for all that is installed, they take too long after each command.
         of_old = judge.examine([copy for copy in old if copy not in own], {}, are_new=False)
-        lines = _described([*of_new, *of_old, *judge.forbidden(own)], warned)
+        # The command may not have used these at all. So they need no such note either.
+        named = set(named_environments(self._command, os.environ)).difference(environments)
+        others = [copy for copy in copies_in(sorted(named)) if copy not in new]
+        lines = _described([*of_new, *of_old, *judge.forbidden([*own, *others])], warned)
         sys.stderr.writelines(f"dpip: warning: {line}\n" for line in dict.fromkeys(lines))
         for copy, fault, _ in of_new:
             # The user's own project may be the mended fork of a blocked release.

@@ -11,11 +11,13 @@ import contextlib
 import os
 import re
 from pathlib import Path
+from string import Template
 from typing import TYPE_CHECKING
 
 import platformdirs
 
 from dpip.base.http.pip_config import settings_on
+from dpip.base.system.programs import find_program
 from dpip.client.command_files import option_values, read_files
 from dpip.client.project_indexes import table
 from dpip.client.tool_settings import settings_of_uv
@@ -111,10 +113,52 @@ def reused_environments(
     }
 
 
+def named_environments(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
+    """Return where a command may find an earlier install: by its folders and by its programs."""
+    words = _words(_expanded(command, environ))
+    named = _paths(words)
+    places = [place for folder in _folders(named) for place in (folder, folder / ".venv")]
+    search = os.pathsep.join(os.get_exec_path(environ))
+    programs = [find_program(word, search) for word in words]
+    programs += map(str, filter(os.path.isfile, named))
+    for program in filter(None, programs):
+        # The program of a tool is a link into its environment, and Python a link out of it.
+        above = (Path(each(program)).parent.parent for each in (os.path.abspath, os.path.realpath))
+        places += [folder for folder in above if beginning(folder / "pyvenv.cfg", 1)]
+    if "--system" in words and (python := find_program("python3", search)):
+        places.append(Path(python).parent.parent)
+    if not {"uv", "uvx"}.isdisjoint(Path(word).stem for word in words):
+        names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
+        tools = _children(uv_tools(environ), "*")
+        places += [tool for tool in tools if tool.name in names or {"tool", "--all"} <= {*words}]
+    return _folders(places)
+
+
+def archives_to_run(command: Sequence[str], environ: Mapping[str, str]) -> list[Copy]:
+    """Return the local archives that uv is to run: it may delete their environment afterwards."""
+    values = option_values(_expanded(command, environ), "--from", "--with", "-w")
+    paths = filter(os.path.isfile, map(Path, dict.fromkeys(values)))
+    return [archive_copy(path.absolute()) for path in paths if project_from_filename(path.name)]
+
+
+def _expanded(command: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """Return a command, followed by what a shell would make of its words with variables."""
+    values = {**environ, "PWD": str(Path.cwd())}
+    texts = (word.replace("$(pwd)", "${PWD}") for word in command if "$" in word)
+    return [*command, *(Template(text).safe_substitute(values) for text in texts)]
+
+
+def _paths(words: Iterable[str]) -> list[Path]:
+    """Return what words may mean as paths: from here, and from the folders among them."""
+    paths = [Path(os.path.expanduser(word)) for word in words]  # noqa: PTH111
+    return [base / path for base in _folders([Path(), *paths])[:MAX_BASES] for path in paths]
+
+
 def _words(command: Sequence[str]) -> list[str]:
     """Return the words of a command, also within `sh -c`, `--option=VALUE` and `-tVALUE`."""
     words = [part for word in command for part in (word, word.partition("=")[2])]
     words += re.findall(r"""[^\s=;&|()'"]+""", " ".join(command))
+    words += [text for word in command for _, text in re.findall(r"""(['"])(.*?)\1""", word)]
     words += [word[2:] for word in words if re.match(r"-\w.", word)]
     return list(dict.fromkeys(filter(None, words)))
 
@@ -122,18 +166,16 @@ def _words(command: Sequence[str]) -> list[str]:
 def _places(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     """Return the existing folders that a command may install or download into."""
     pip = settings_on(_PIP_FOLDERS, environ)
-    words = _words(command)
+    words = _words(_expanded(command, environ))
     words += [value for name, value in environ.items() if name.startswith(_WITH_FOLDERS)]
     words += [each.get(key, "") for each in pip.values.values() for key in _PIP_FOLDERS]
     for document in settings_of_uv(command, Path.cwd(), environ).values():
         words += [value for value in table(document, "pip").values() if isinstance(value, str)]
-    paths = [Path(os.path.expanduser(word)) for word in words]  # noqa: PTH111
-    bases = _folders([Path(), *paths])[:MAX_BASES]
-    named = [base / path for base in bases for path in paths]
+    named = _paths(words)
     # A program belongs to the environment above its `bin`, or on Windows to the one that it is in.
     programs = [path.parent for path in named if os.path.isfile(path)]  # noqa: PTH113
     programs += map(Path, os.get_exec_path(environ))
-    places = _folders([*bases, *named, *_usual_places(environ)])
+    places = _folders([Path(), *named, *_usual_places(environ)])
     places += [
         path.parent
         for place in places
