@@ -70,7 +70,12 @@ class Case:
         self.archive: Archive = aged(
             wheel(name, "2.0"), 1 if cell.rule is RuleKind.COOLDOWN else 30
         )
-        is_elsewhere = cell.source in {Source.EXTRA_INDEX, Source.EXTRA_LOCK, Source.URL}
+        is_elsewhere = cell.source in {
+            Source.EXTRA_INDEX,
+            Source.CHOSEN,
+            Source.EXTRA_LOCK,
+            Source.URL,
+        }
         host = extra if is_elsewhere else index
         host.add(name, self.archive)
         self._url = host._file_url(self.archive)
@@ -148,6 +153,8 @@ class Case:
         match self.cell.source:
             case Source.EXTRA_INDEX:
                 return ("--extra-index-url", self._extra, self.name)
+            case Source.CHOSEN:
+                return ("-i", self._extra, self.name)
             case Source.URL:
                 # Without an extra index, the URL of a private name is even refused.
                 return ("--extra-index-url", self._extra, self._url)

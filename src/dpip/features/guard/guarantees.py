@@ -30,6 +30,7 @@ class Source(enum.StrEnum):
 
     INDEX = "the index"
     EXTRA_INDEX = "an extra index"
+    CHOSEN = "an index that -i names"
     URL = "a URL or pylock.toml"
     LOCK = "a lock file"
     EXTRA_LOCK = "a lock file for an extra index"
@@ -72,6 +73,7 @@ _Row = tuple[Outcome | None, ...]
 _BLOCKS: dict[Source, _Row] = {
     Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   None),
     Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
+    Source.CHOSEN:      (_NO,   _NO,   _OPEN, _OPEN, None),
     Source.URL:         (_NO,   _NO,   _OPEN, _OPEN, None),
     Source.LOCK:        (_NO,   _NO,   _NO,   _NO,   _NO),
     Source.EXTRA_LOCK:  (_NO,   _NO,   _OPEN, _OPEN, None),
@@ -84,6 +86,7 @@ _BLOCKS: dict[Source, _Row] = {
 _COOLDOWN: dict[Source, _Row] = {
     Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   None),
     Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
+    Source.CHOSEN:      (_NO,   _NO,   _OPEN, _OPEN, None),
     Source.URL:         (_TOLD, _TOLD, _OPEN, _OPEN, None),
     Source.LOCK:        (_TOLD, _TOLD, _NO,   _OPEN, None),
     Source.EXTRA_LOCK:  (_TOLD, _TOLD, _OPEN, _OPEN, None),
@@ -95,6 +98,7 @@ _COOLDOWN: dict[Source, _Row] = {
 _PRIVATE: dict[Source, _Row] = {
     Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   None),
     Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
+    Source.CHOSEN:      (_TOLD, _TOLD, _OPEN, _OPEN, None),
     Source.URL:         (_TOLD, _TOLD, _OPEN, _OPEN, None),
     Source.LOCK:        (_NO,   _NO,   _NO,   _NO,   None),
     Source.EXTRA_LOCK:  (_NO,   _TOLD, _OPEN, _OPEN, None),
@@ -139,7 +143,6 @@ def gap_lines() -> Iterator[str]:
     yield f"not guarded (see {PAGE}):"
     for (who, named), each_source in sources.items():
         yield f"    {who}, {named}: {'; '.join(each_source)}"
-    yield f"    {Way.PIP}, all rules: any index that -i names, also in a requirements file"
     yield f"    {Way.UV}, all rules: an older uv, or one that lacks the variables of `dpip setup`"
     yield f"    {Way.PACKED}, all rules: a machine without a running node"
 
