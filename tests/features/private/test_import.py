@@ -311,10 +311,10 @@ async def test_a_wrong_source_is_explained(office: Office) -> None:
 @in_office()
 async def test_nothing_that_devpi_mirrors_is_imported(office: Office) -> None:
     patch = wheel("demo", "1.0+acme1")
-    files = {f"/acme/prod/+f/{patch.filename}": patch, f"/root/pypi/+f/{GOOD.filename}": GOOD}
+    files = {f"/acme/prod/+f/{patch.filename}": patch, f"/base/pypi/+f/{GOOD.filename}": GOOD}
     indexes = {
-        "/acme/prod": {"type": "stage", "bases": ["root/pypi"], "projects": ["demo"]},
-        "/root/pypi": {"type": "mirror"},
+        "/acme/prod": {"type": "stage", "bases": ["base/pypi"], "projects": ["demo"]},
+        "/base/pypi": {"type": "mirror"},
     }
     asked = []
 
@@ -337,7 +337,7 @@ async def test_nothing_that_devpi_mirrors_is_imported(office: Office) -> None:
     office.server.index.routes.reload()
     results = await run_import(office.server, url)
     assert {name: each.imported for name, each in results.items()} == {"demo": [patch.filename]}
-    assert not any(path.startswith("/root/pypi/+f/") for path in asked)
+    assert not any(path.startswith("/base/pypi/+f/") for path in asked)
 
 
 def inheriting_index(devpi: Server) -> str:
