@@ -128,8 +128,8 @@ class NodeInterface:
         )
         if network and first_contact is not None and network.contact is None:
             network.name_first_contact(first_contact)
-        if first_contact_token and self.network.contact is not None:
-            self.network.caller.log_in(self.network.contact, first_contact_token)
+        if first_contact_token and (contact := self.network.contact) is not None:
+            self.network.caller.log_in(contact.url, contact.rid, first_contact_token)
         self.store = self.network.store
         self.graph = self.network.graph
         self.envelopes = self.network.envelopes

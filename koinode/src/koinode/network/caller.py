@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from ..peers import Peer
     from ..protocol.wire import Envelopes
     from .background import Runner
-    from .contact import Contact
     from .graph import NetworkGraph
     from .transport import Transport
 
@@ -61,6 +60,12 @@ class Endpoint:
     signed: bool = False
 
 
+class _Login(NamedTuple):
+    url: str
+    node: KoiNetNode | None
+    token: str
+
+
 class Caller:
     """Sends requests to other nodes, and records the state of each peer in `peers`."""
 
@@ -83,11 +88,11 @@ class Caller:
         self.timeout = timeout
         self.on_replaced: Callable[[str], None] = lambda _: None
         """Called with the URL when a different node responds there."""
-        self._login: tuple[Contact, str] | None = None
+        self._login: _Login | None = None
 
-    def log_in(self, contact: Contact, token: str) -> None:
-        """Send a bearer token with every request to the URL of a contact, and to no other."""
-        self._login = contact, token
+    def log_in(self, url: str, node: KoiNetNode | None, token: str) -> None:
+        """Send a bearer token with every request to the URL of a node, and to no other."""
+        self._login = _Login(url, node, token)
 
     def _peer(self, endpoint: Endpoint) -> Peer:
         return self.peers.record(endpoint.rid or endpoint.url)
@@ -109,9 +114,9 @@ class Caller:
         return next((node for node in found if not self.peers.is_replaced(node)), None)
 
     def _known(self, node: KoiNetNode, url: str | None) -> Endpoint:
-        if self._login is not None and node == self._login[0].rid:
+        if self._login is not None and node == self._login.node:
             # Its profile may have another URL. That gets no token: a profile can be forged.
-            url = self._login[0].url
+            url = self._login.url
         profile = self.graph.get_node_profile(node)
         if profile is not None and profile.node_type == NodeType.FULL:
             url = url or profile.base_url
@@ -245,8 +250,8 @@ class Caller:
     async def post(self, endpoint: Endpoint, path: str, body: bytes, headers: Any = None) -> Answer:
         """Send an encoded body; raise UnusableAnswer unless the status is 200."""
         sent = {"Content-Type": "application/json", **(headers or {})}
-        if self._login is not None and endpoint.url == self._login[0].url:
-            sent["Authorization"] = f"Bearer {self._login[1]}"
+        if self._login is not None and endpoint.url == self._login.url:
+            sent["Authorization"] = f"Bearer {self._login.token}"
         answer = await self.transport.send(endpoint.url + path, body, sent, self.timeout)
         if answer.status != 200:
             self.peers.remove(endpoint.url)
