@@ -179,11 +179,13 @@ class PageCache:
             case FreshnessDecision.ASK:
                 return await self._ask(lookup)
             case FreshnessDecision.PAUSE:
+                last_error = self._failures[name].last_error
                 error = UpstreamUnavailable(
                     f"project {name!r} is not stored, and upstream is unavailable",
+                    hint=last_error.hint,
                     retry_after=retry_after(request, known, self._now(), client.policy),
                 )
-                return self._after_failure(lookup, self._failures[name].last_error, otherwise=error)
+                return self._after_failure(lookup, last_error, otherwise=error)
             case FreshnessDecision.OFFLINE:
                 unknown = ProjectNotFound(
                     f"project {name!r} is not stored, and the node is offline",
