@@ -66,11 +66,11 @@ def run(*words: str, home: Path) -> Any:
 
 
 def share_key(first: Path, second: Path) -> None:
-    """Give a home the key of another, as its own index key."""
+    """Give a home the key of another as `index`, as in the guide: it has a `self` already."""
     exported = first / "index.key"
     for words, home in (
         (("export", "self", "-o", str(exported)), first),
-        (("import", "self", str(exported)), second),
+        (("import", "index", str(exported)), second),
     ):
         done = dpip("ipfs", "key", *words, DPIP_HOME=str(home))
         assert done.returncode == 0, done.stderr
@@ -106,7 +106,7 @@ def test_two_nodes_with_one_key_behind_one_address(tmp_path: Path) -> None:
             node(tmp_path / "a", "--offline", "--name", "a") as a,
             node_process(tmp_path / "b", "--offline", "--name", "b", "--first-contact", a.url) as b,
         ):
-            second = run("index", "publish", home=tmp_path / "b")
+            second = run("index", "publish", "--key", "index", home=tmp_path / "b")
             assert (second["name"], second["root"]) == (first["name"], first["root"])
             _the_other_hears_of_the_head(a, second)
             assert rid(a.url) != rid(b.url)
@@ -148,7 +148,7 @@ def test_a_follower_goes_on_when_the_first_gateway_of_a_name_dies(tmp_path: Path
             mirror(tmp_path / name, index)
         head = run("index", "publish", home=tmp_path / "a")
         share_key(tmp_path / "a", tmp_path / "b")
-        run("index", "publish", home=tmp_path / "b")
+        run("index", "publish", "--key", "index", home=tmp_path / "b")
         with (
             node_process(tmp_path / "a", "--offline") as a,
             node(tmp_path / "b", "--offline") as b,

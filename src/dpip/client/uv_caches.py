@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import sys
 from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -59,7 +58,7 @@ def caches_of_user(environ: Mapping[str, str]) -> list[KnownCache]:
 
 def default_cache(environ: Mapping[str, str]) -> Path:
     """Return the cache of a uv without settings."""
-    if sys.platform == "win32":
+    if os.name == "nt":
         return Path(environ.get("LOCALAPPDATA", ""), "uv", "cache")
     return Path(environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "uv")  # noqa: PTH111
 
