@@ -49,6 +49,7 @@ class DefaultIndexes:
         self._index = index
         self._catalog = catalog
         self.public: PublicIndex | None = None
+        self._asking_pip = asyncio.Lock()
         self._own: set[str] = set()
         """The origins of the pages and files of upstream."""
 
@@ -115,8 +116,10 @@ class DefaultIndexes:
     async def load(self) -> None:
         """Find out the URLs of upstream and of the public index, unless they are known."""
         if self.public is None:
-            with contextlib.suppress(PipMissing):
-                self.public = await asyncio.to_thread(public_index)
+            # uv begins with fifty requests at once, and each would start a pip of its own.
+            async with self._asking_pip:
+                with contextlib.suppress(PipMissing):
+                    self.public = self.public or await asyncio.to_thread(public_index)
         await self._index.upstream.client()
         self._own.add(_origin(self._index.upstream.url))
 
