@@ -22,7 +22,7 @@ import statistics
 import sys
 import tempfile
 import time
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -96,7 +96,7 @@ class Team:
                 PrivatePackages(databases.state).add_token(f"m{n}", [], "", None)
                 for n in range(count)
             ]
-        return [replace(first, token=secret) for _, secret in tokens]
+        return [first._replace(token=secret) for _, secret in tokens]
 
     def add_real(self, count: int, index_url: str) -> None:
         """Start nodes."""

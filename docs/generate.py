@@ -173,7 +173,7 @@ def _default(name: str, meaning: str) -> str:
     """Return a sentence with the default, unless it is empty or the meaning has one."""
     if name == "home":
         return " Default: the platform's data directory."
-    text = settings.as_text(name, getattr(settings.Settings(), name))
+    text = settings.as_text(name, settings.Settings._field_defaults[name])
     return f" Default: `{text}`." if text and "Default:" not in meaning else ""
 
 

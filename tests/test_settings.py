@@ -118,7 +118,7 @@ def test_a_typo_in_a_unit_gets_a_suggestion(name: str, text: str, hint: str) -> 
 
 
 def test_defaults_are_shown_as_they_can_be_set() -> None:
-    defaults = settings.Settings()
+    defaults = settings.Settings(Path())
     for name in settings.names():
         if (value := getattr(defaults, name)) is not None:
             assert settings.coerce(name, settings.as_text(name, value)) == value
@@ -135,4 +135,4 @@ def test_a_misplaced_login_for_kubo_is_refused_and_not_shown(text: str) -> None:
 
 @pytest.mark.parametrize(("files", "pages"), [(1000, 1000), (2**40, 256 * 2**20)])
 def test_a_high_limit_for_files_does_not_lift_that_for_pages(files: int, pages: int) -> None:
-    assert settings.Settings(max_file_size=files).page_size_limit == pages
+    assert settings.Settings(Path(), max_file_size=files).page_size_limit == pages

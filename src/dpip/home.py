@@ -6,7 +6,6 @@ import contextlib
 import errno
 import os
 import stat
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -52,14 +51,14 @@ class _SharedEntry(_Entry):
         return super().__get__(home and home.shared, owner)
 
 
-@dataclass(frozen=True)
 class Home:
     """The layout of a home: the one place that names its files.
 
     On a guest of a shared home, `root` is a local folder, see `on_this_machine`.
     """
 
-    root: Path
+    def __init__(self, root: Path) -> None:
+        self.root = root
 
     config = _SharedEntry("config.toml")
     mirror_config = _SharedEntry("mirror.toml")

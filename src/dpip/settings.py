@@ -3,7 +3,6 @@
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, get_args
 
@@ -182,11 +181,10 @@ _LEVELS = "debug, info, warning or error"
 LogLevel = Annotated[_Level, _kind(_LEVELS, _parse_log_level)]
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
+class Settings(NamedTuple):
     """All settings. A `Size` is in bytes and a `Timeout` in `Seconds`, however it was written."""
 
-    home: Directory = field(default_factory=default_home)
+    home: Directory
     """Directory with all of dpip's data: settings, packages, keys, log."""
     host: Text = DEFAULT_HOST
     """Address to listen on. Change it only if other machines may use the node."""
@@ -223,7 +221,7 @@ class Settings:
     """Port for the peers of `lan` and `cluster`, on all addresses. If it is taken, a free one."""
     first_contact: TextList = ()
     """Peers to connect to at the start: URL or RID@URL, separated by commas."""
-    followed_indexes: TextList = field(default_factory=default_index)
+    followed_indexes: TextList = ()
     """Published indexes to follow, as `dpip index use` writes them; the first has priority."""
     dnslink_servers: TextList = ()
     """DNS servers for DNSLink records: ADDRESS or ADDRESS:PORT. Default: those of the system."""
@@ -276,7 +274,7 @@ class Settings:
     comma, or one file with both."""
     tls_port: Port = 4748
     """Port for HTTPS, if `tls_files` is set."""
-    timeouts: Timeouts = field(default_factory=Timeouts)
+    timeouts: Timeouts = Timeouts()
     """No setting of users, so it is not among `names`. It is here to reach all parts of a node."""
 
     @property
@@ -314,6 +312,8 @@ def load(
     # Only now, so that invalid settings leave the home as it is.
     if for_node and on_this_machine(home, creates=True) != home:
         return load(flags, environ)  # another machine was first
+    if "followed_indexes" not in values:
+        values["followed_indexes"] = default_index()
     return Settings(**values, timeouts=Timeouts.from_environment(environ))
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from contextlib import aclosing
-from dataclasses import replace
 from typing import Any
 from unittest.mock import Mock
 
@@ -136,7 +135,7 @@ async def test_a_member_is_not_told_the_url_of_a_route_that_fails(office: Office
 async def test_no_news_has_the_token_of_upstream(office: Office) -> None:
     def news(**changes: Any) -> str:
         node, unused = callers.node, Mock()
-        settings, heads = replace(node.settings, **changes), node.features.published.heads
+        settings, heads = node.settings._replace(**changes), node.features.published.heads
         config = peer_config(settings, node.index, node.stored.state, heads)
         publisher = NewsPublisher(
             node.stored.catalog,

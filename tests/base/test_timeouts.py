@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from dataclasses import astuple, replace
 
 import pytest
 from tests.timeouts import patient
@@ -20,9 +19,9 @@ def loaded(text: str) -> Timeouts:
 
 def test_later_entries_replace_earlier_ones() -> None:
     assert loaded("") == Timeouts()
-    assert loaded("probe=0.5") == replace(Timeouts(), probe=0.5)
-    assert set(astuple(loaded("probe=0.5,all=7"))) == {7}
-    assert loaded("all=7, probe=0.5") == replace(loaded("all=7"), probe=0.5)
+    assert loaded("probe=0.5") == Timeouts()._replace(probe=0.5)
+    assert set(loaded("probe=0.5,all=7")) == {7}
+    assert loaded("all=7, probe=0.5") == loaded("all=7")._replace(probe=0.5)
 
 
 @pytest.mark.parametrize("text", ["prboe=1", "probe", "probe=soon", "probe=-1", "all=nan"])

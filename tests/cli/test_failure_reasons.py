@@ -144,8 +144,11 @@ def test_without_the_node(environ: dict[str, str], index: FixtureIndex) -> None:
 
 
 def test_stored_pages_are_explained_without_blaming_the_node_or_a_lock() -> None:
-    [of_node] = ProxyReport(stale={OWN_NODE}).lines()
+    report = ProxyReport()
+    report.stale = {OWN_NODE}
+    [of_node] = report.lines()
     assert of_node.startswith("warning: the node could not ask its index or its team")
-    [locked] = ProxyReport(stale={"index.example"}, is_locked=True).lines()
+    report.stale, report.is_locked = {"index.example"}, True
+    [locked] = report.lines()
     assert locked.startswith("note: index.example not reached")
     assert "newer releases" not in locked

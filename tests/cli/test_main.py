@@ -145,6 +145,17 @@ def test_the_command_line_imports_nothing_heavy() -> None:
     assert done.returncode == 0, done.stderr
 
 
+def test_run_starts_its_command_without_the_slow_parts_of_the_standard_library() -> None:
+    """Together they took a quarter of the time that `dpip run` adds to a command."""
+    code = (
+        "import sys, dpip.cli.commands.pip, dpip.client.environment, dpip.client.node_link, "
+        "dpip.client.pip_bypasses, dpip.features.guard.tool_runs, dpip.features.team.status; "
+        "print(*{'ast','configparser','dataclasses','http.client','ssl'} & set(sys.modules))"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert done.stdout.split() == []
+
+
 def test_a_port_and_a_flag_are_read_without_msgspec() -> None:
     load = "s.load({'port': 4747, 'offline': True}, environ={})"
     code = f"import sys, dpip.settings as s; {load}; sys.exit('msgspec' in sys.modules)"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 from tests.simple.asking import request_for
 from tests.timeouts import patient, skip_time
@@ -16,7 +17,7 @@ from dpip.settings import Settings
 
 class Lookups:
     def __init__(self) -> None:
-        self._hosts = ToolConnections(Settings(timeouts=patient()), HostHealth(patient()))
+        self._hosts = ToolConnections(Settings(Path(), timeouts=patient()), HostHealth(patient()))
         self._tasks: list[asyncio.Task[None]] = []
         self.begun: list[str] = []
         self.may_end = asyncio.Event()

@@ -152,9 +152,10 @@ def test_a_proxy_is_found_wherever_uv_may_read_one(
 
 
 def test_each_kind_of_difference_has_one_printable_line() -> None:
-    assert ProxyReport(has_rules=True).lines() == []
-    report = ProxyReport(passed_through={"a"}, unseen={"b\x1b"}, withheld=set("1234567"))
+    report = ProxyReport()
     report.has_rules = True
+    assert report.lines() == []
+    report.passed_through, report.unseen, report.withheld = {"a"}, {"b\x1b"}, set("1234567")
     assert report.lines() == [
         "not cached: responses from a, b?; your rules do not apply to b?",
         "hidden from the resolver: 1, 2, 3, 4, 5 and 2 more; see `dpip rules explain NAME`",

@@ -6,7 +6,7 @@ It has the form of a URL with a login, so whatever masks the passwords of URLs m
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from dpip.base.errors import UsageError
 
@@ -17,13 +17,16 @@ _FORM = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Invitation:
+class Invitation(NamedTuple):
     """The base URL of the team's node, the hash of its key, and a token that may read."""
 
     url: str
     key: str
-    token: str = field(repr=False)
+    token: str
+
+    def __repr__(self) -> str:
+        """Leave out the token, which must not get into a log."""
+        return f"Invitation(url={self.url!r}, key={self.key!r})"
 
     @classmethod
     def parse(cls, text: str) -> Invitation:

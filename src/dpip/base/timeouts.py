@@ -11,15 +11,14 @@ change them with the variable DPIP_TIMEOUTS.
 import os
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from typing import NamedTuple
 
 from dpip.base.errors import UsageError
 
 VARIABLE = "DPIP_TIMEOUTS"
 
 
-@dataclass(frozen=True, slots=True)
-class Timeouts:
+class Timeouts(NamedTuple):
     """Time-outs in seconds. What a client waits for stays below 15, after which pip gives up."""
 
     # Files
@@ -136,7 +135,7 @@ class Timeouts:
 
         Later entries replace earlier ones. Raises UsageError.
         """
-        names = [field.name for field in fields(cls)]
+        names = cls._fields
         changed: dict[str, float] = {}
         for entry in filter(None, environ.get(VARIABLE, "").split(",")):
             name, _, text = entry.strip().partition("=")

@@ -13,7 +13,6 @@ for trusted certificates" and RFC 5280, on which Microsoft's verifier is based.
 
 from __future__ import annotations
 
-import ssl
 import threading
 import time
 from contextlib import suppress
@@ -27,6 +26,7 @@ from dpip.base.cache_directory import replace
 from dpip.base.system.roots import system_roots
 
 if TYPE_CHECKING:
+    import ssl
     from collections.abc import Callable, Collection
 
     from cryptography import x509
@@ -84,6 +84,8 @@ class HostCertificates:
 
 def server_context(certificate: Path) -> ssl.SSLContext:
     """Return the context for a TLS server with the result of `certificate_for`."""
+    import ssl
+
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)
     return context

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -29,19 +28,19 @@ _VARIABLES = (
 _LOCKS = {"poetry": "poetry.lock", "pdm": "pdm.lock", "pipenv": "Pipfile.lock"}
 
 
-@dataclass(slots=True)
 class CommandFiles:
     """What the files of a command contain."""
 
-    texts: list[str] = field(default_factory=list)
-    """Those of lock files, and of requirements files with all that they include."""
-    locks: list[str] = field(default_factory=list)
-    """Those of the lock files alone."""
-    index_urls: list[str] = field(default_factory=list)
-    """The indexes in requirements files, which are asked for all names."""
-    find_links: list[str] = field(default_factory=list)
-    trusted_hosts: list[str] = field(default_factory=list)
-    scripts: list[Path] = field(default_factory=list)
+    def __init__(self) -> None:
+        self.texts: list[str] = []
+        """Those of lock files, and of requirements files with all that they include."""
+        self.locks: list[str] = []
+        """Those of the lock files alone."""
+        self.index_urls: list[str] = []
+        """The indexes in requirements files, which are asked for all names."""
+        self.find_links: list[str] = []
+        self.trusted_hosts: list[str] = []
+        self.scripts: list[Path] = []
 
 
 def option_values(command: Sequence[str], *options: str) -> Iterator[str]:

@@ -24,7 +24,6 @@ Three things in the home let commands agree on this without talking to each othe
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import os
 import subprocess
@@ -62,7 +61,8 @@ from dpip.base.system.processes import (
     start_time,
 )
 from dpip.base.timeouts import Timeouts
-from dpip.client.ipc.admin import RESTART_HINT, Admin, connect, http_connection
+from dpip.client.ipc.admin import RESTART_HINT, Admin, connect, connect_to_anybody
+from dpip.client.ipc.messages import request
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import (
     STARTED_WITH,
@@ -623,7 +623,7 @@ def _get(
     headers: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Ask a node as the owner of `home`; anonymously without one, or if it is not that home's."""
-    connection, login = http_connection(url, timeout), {}
+    connection, login = None, {}
     try:
         if home is not None:
             # On a read-only disk, the node may have no key.
@@ -631,14 +631,12 @@ def _get(
                 token = Owner(home).token()
                 # The node first proves that it knows the token, so that a stranger who has taken
                 # its port never gets to see it.
-                connection.sock = connect(url, token, timeout=timeout)
+                connection = connect(url, token, timeout=timeout)
                 login = {"Authorization": f"Bearer {token}", **(headers or {})}
-        connection.request("GET", path, headers=login)
-        found = json.loads(connection.getresponse().read())
-    except (OSError, ValueError, http.client.HTTPException) as error:
+        with request(connection or connect_to_anybody(url, timeout), url, path, login) as response:
+            found = response.json()
+    except (OSError, ValueError) as error:
         raise NotRunning(f"{url} does not answer: {error}", hint=RESTART_HINT) from None
-    finally:
-        connection.close()
     return dict(found)
 
 

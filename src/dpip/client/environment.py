@@ -24,7 +24,6 @@ import subprocess
 import tempfile
 import threading
 import time
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
@@ -213,7 +212,7 @@ def with_file_hosts(
     indexes: Sequence[NamedIndex], origins: Mapping[str, Sequence[str]]
 ) -> list[NamedIndex]:
     """Add where indexes have their files. The proxy's certificate must name these hosts."""
-    more = (replace(each, file_origin=at) for each in indexes for at in origins.get(each.url, ()))
+    more = (each._replace(file_origin=at) for each in indexes for at in origins.get(each.url, ()))
     return [*indexes, *more]
 
 

@@ -147,11 +147,9 @@ class OwnProxy:
         """Return a line for each way in which the node's pages were not those of the indexes."""
         report = self._proxy.report
         # Who asks for stored pages needs no warning of them. A lock names the index of a route.
-        noted = ProxyReport(
-            stale=set() if offline else report.stale.copy(),
-            older_pages=report.older_pages.copy(),
-            withheld=report.withheld.copy(),
-        )
+        noted = ProxyReport()
+        noted.stale = set() if offline else report.stale.copy()
+        noted.older_pages, noted.withheld = report.older_pages.copy(), report.withheld.copy()
         # These commands have no option --no-node.
         return [
             line.removeprefix("warning: ").partition("; `--no-node`")[0] for line in noted.lines()

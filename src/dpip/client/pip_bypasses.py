@@ -14,7 +14,6 @@ follows (`cli/commands/pip.py`).
 
 from __future__ import annotations
 
-import configparser
 import os
 import re
 import shlex
@@ -244,6 +243,8 @@ def _has_proxy(environ: Mapping[str, str]) -> bool:
 
 
 def _in_file(path: Path) -> Iterator[tuple[str, str]]:
+    import configparser  # noqa: PLC0415 - rarely needed
+
     file = configparser.RawConfigParser()
     # pip reports invalid files itself.
     with suppress(ValueError, configparser.Error):

@@ -5,10 +5,9 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import platformdirs
 
@@ -44,8 +43,7 @@ _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
 _OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
 
 
-@dataclass(frozen=True, slots=True)
-class NamedIndex:
+class NamedIndex(NamedTuple):
     """An index that is configured for a tool."""
 
     url: str
@@ -55,8 +53,8 @@ class NamedIndex:
     """False if the user has chosen it for certain packages, or for one command."""
     file_origin: str = ""
     """Where a lock file says that its files are, such as "https://files.example"."""
-    name: str = field(default="", compare=False)
-    read_by: str = field(default="", compare=False)
+    name: str = ""
+    read_by: str = ""
     """The tool in whose variables or configuration it was found."""
 
 
@@ -67,15 +65,17 @@ def extra_indexes(
 
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
-    found: dict[NamedIndex, None] = {}
+    found: dict[NamedIndex, NamedIndex] = {}
     roots = set(map(index_root, known))
     for index in _configured(command, folder, environ):
         if index.name.startswith(PROXIED_INDEX):
             # The user has not chosen it, so it is no reason to ask it for a private name.
             continue
         if (root := index_root(index.url)) and root not in roots:
-            found[replace(index, url=root, file_origin=index_root(index.file_origin) or "")] = None
-    return list(found)[:MAX_INDEXES]
+            named = index._replace(url=root, file_origin=index_root(index.file_origin) or "")
+            # It is the same index under another name, or in another file.
+            found.setdefault(named._replace(name="", read_by=""), named)
+    return list(found.values())[:MAX_INDEXES]
 
 
 def find_links(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[str]:

@@ -55,6 +55,11 @@ class ProxiedRequest:
         """Whether this is a GET or HEAD without a body, which may be sent twice."""
         return self.method in {"GET", "HEAD"} and self.is_complete and not self.body
 
+    @property
+    def is_from_git(self) -> bool:
+        """Whether the client is git, or calls itself so."""
+        return self.header(b"user-agent").startswith(b"git/")
+
     def header(self, name: bytes) -> bytes:
         """Return the value of a header by its name in lower case; empty if it is missing."""
         return next((value for key, value in self._head.headers if key == name), b"")

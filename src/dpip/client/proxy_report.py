@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import dataclass, field
 
 MAX_NAMED = 5
 """Hosts or releases in one line."""
@@ -12,39 +11,39 @@ OWN_NODE = "the node"
 """Stands for the host of a tool that has asked the node's own index, as after `dpip setup`."""
 
 
-@dataclass
 class ProxyReport:
     """What the proxy of a command has noted. Hosts are names, without a port."""
 
-    stale: set[str] = field(default_factory=set)
-    """Hosts in whose place the node has sent stored pages, or `OWN_NODE`."""
-    older_pages: set[str] = field(default_factory=set)
-    """Projects of which the index has sent an older page than the node has."""
-    passed_through: set[str] = field(default_factory=set)
-    """Hosts of indexes that have sent something that the node does not keep."""
-    unseen: set[str] = field(default_factory=set)
-    """Hosts that were reached without the node, and so without its rules."""
-    repositories: set[str] = field(default_factory=set)
-    """Hosts that git has reached. The node keeps no repositories."""
-    archives: set[str] = field(default_factory=set)
-    """Names of the wheels and source archives that the node has sent."""
-    withheld: set[str] = field(default_factory=set)
-    """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
-    followed: set[str] = field(default_factory=set)
-    """Projects with files that only a followed index has, and which a tool may have locked."""
-    routed: set[str] = field(default_factory=set)
-    """Projects that a tool has requested from another index than the one of their route."""
-    refused: set[str] = field(default_factory=set)
-    """Hosts that tools could have reached only without the node, and so without its rules."""
-    rejected: set[str] = field(default_factory=set)
-    """Hosts for which a tool has not accepted the certificate of the proxy."""
-    node_errors: set[str] = field(default_factory=set)
-    """Why the node could not be reached."""
-    has_rules: bool = False
-    has_snapshots: bool = False
-    """Whether the node uses snapshots, whose purpose is to install without a network."""
-    is_locked: bool = False
-    """Whether the command has installed the versions of a lock file, and has chosen none."""
+    def __init__(self) -> None:
+        self.stale: set[str] = set()
+        """Hosts in whose place the node has sent stored pages, or `OWN_NODE`."""
+        self.older_pages: set[str] = set()
+        """Projects of which the index has sent an older page than the node has."""
+        self.passed_through: set[str] = set()
+        """Hosts of indexes that have sent something that the node does not keep."""
+        self.unseen: set[str] = set()
+        """Hosts that were reached without the node, and so without its rules."""
+        self.repositories: set[str] = set()
+        """Hosts that git has reached. The node keeps no repositories."""
+        self.archives: set[str] = set()
+        """Names of the wheels and source archives that the node has sent."""
+        self.withheld: set[str] = set()
+        """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
+        self.followed: set[str] = set()
+        """Projects with files that only a followed index has, and which a tool may have locked."""
+        self.routed: set[str] = set()
+        """Projects that a tool has requested from another index than the one of their route."""
+        self.refused: set[str] = set()
+        """Hosts that tools could have reached only without the node, and so without its rules."""
+        self.rejected: set[str] = set()
+        """Hosts for which a tool has not accepted the certificate of the proxy."""
+        self.node_errors: set[str] = set()
+        """Why the node could not be reached."""
+        self.has_rules = False
+        self.has_snapshots = False
+        """Whether the node uses snapshots, whose purpose is to install without a network."""
+        self.is_locked = False
+        """Whether the command has installed the versions of a lock file, and has chosen none."""
 
     def encode(self) -> bytes:
         """Return the notes, for another process."""

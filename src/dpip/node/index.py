@@ -7,7 +7,7 @@ file     →  the source of its project; for upstream, through each `UpstreamLay
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root, location_of
@@ -173,7 +173,7 @@ class Index:
         if "://" not in source:
             return None
         if source not in self._routed:
-            settings = replace(self._settings, index_url=source)
+            settings = self._settings._replace(index_url=source)
             self._routed[source] = ConfiguredIndex(settings, is_route=True)
         return self._routed[source]
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 import os
 import shutil
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -60,7 +59,7 @@ def locked_home(settings: Settings) -> Iterator[Settings]:
     with home_lock(copy):
         try:
             _fill(home.resolve(), copy)
-            yield replace(settings, home=copy)
+            yield settings._replace(home=copy)
         finally:
             shutil.rmtree(copy, ignore_errors=True)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 from contextlib import aclosing
-from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
@@ -196,11 +195,11 @@ async def test_a_bad_invitation_is_explained_and_changes_nothing(office: Office)
         for text, code, message in (
             (good.text.replace(good.token, good.token[:-5]), 2, "not an invitation"),
             (office.url, 2, "not an invitation"),
-            (replace(good, token=f"dpip-{'a' * 43}").text, 6, "refuses the invitation"),
+            (good._replace(token=f"dpip-{'a' * 43}").text, 6, "refuses the invitation"),
             ((await office.invite("2020-01-01T00:00:00Z")).text, 6, "has expired"),
-            (replace(good, key="0" * 64).text, 6, "not signed with the team's key"),
-            (replace(good, url=nowhere).text, 6, f"{nowhere} cannot be reached"),
-            (replace(good, url=f"{office.url}/other").text, 6, "not as the team's node"),
+            (good._replace(key="0" * 64).text, 6, "not signed with the team's key"),
+            (good._replace(url=nowhere).text, 6, f"{nowhere} cannot be reached"),
+            (good._replace(url=f"{office.url}/other").text, 6, "not as the team's node"),
         ):
             found, output = await dpip(office, "laptop", "join", text)
             assert (found, message in output, "hint: " in output) == (code, True, True), output
@@ -217,7 +216,7 @@ async def test_a_home_has_one_team_and_leave_ends_its_rules(office: Office) -> N
     assert (code, "blocks: 1" in output) == (0, True), output
     assert "demo==1.1 by the team's node" in (await dpip(office, "laptop", "rules"))[1]
     assert invitation.token not in (await dpip(office, "laptop", "config", "list"))[1]
-    other = replace(invitation, key="0" * 64).text
+    other = invitation._replace(key="0" * 64).text
     assert "run `dpip leave` first" in (await dpip(office, "laptop", "join", other))[1]
 
     assert (await dpip(office, "laptop", "leave"))[0] == 0

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 from contextlib import aclosing
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -166,7 +165,7 @@ async def test_the_node_of_the_team_may_be_below_a_path(office: Office) -> None:
 
     company_index(office)
     office.front = proxy
-    invitation = replace(await office.invite(), url=f"{office.url}/python")
+    invitation = (await office.invite())._replace(url=f"{office.url}/python")
     alice = await office.member(team=invitation.text)
     assert await alice.versions("acme-tool") == ["1.0"]
     assert await alice.download(TOOL) == (200, TOOL.content)

@@ -280,5 +280,5 @@ def test_traffic_is_counted_by_hour_and_survives_a_restart() -> None:
 def test_the_link_to_a_server_has_an_address_that_a_browser_can_open(tmp_path: Path) -> None:
     server, local = Settings(home=tmp_path, host="0.0.0.0"), "http://127.0.0.1:4747"
     assert addresses(server, "http://0.0.0.0:4747") == (local, local)
-    named = replace(server, allowed_hosts=("packages.example",))
+    named = server._replace(allowed_hosts=("packages.example",))
     assert addresses(named, "http://0.0.0.0:4747") == (local, "http://packages.example:4747")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import ipaddress
 import os
-import ssl
 import threading
 from functools import lru_cache
 from pathlib import Path
@@ -18,6 +17,7 @@ from dpip.base.system.proxies import system_proxy
 from dpip.base.system.roots import BUNDLES, HAS_VERIFIER
 
 if TYPE_CHECKING:
+    import ssl
     from collections.abc import Iterable, Mapping
 
 _making_context = threading.Lock()
@@ -132,6 +132,8 @@ def _matches(rule: str, host: str, port: int) -> bool:
 def _context(
     certificates: tuple[str, ...], client_certificate: str, is_trusted: bool, /
 ) -> ssl.SSLContext:
+    import ssl  # noqa: PLC0415 - `dpip run` starts its command without it
+
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if is_trusted:
         context.check_hostname = False
@@ -163,6 +165,8 @@ def _context(
 
 def _system_certificates() -> list[str]:
     """Return where the system has its certificates; not every Python's OpenSSL knows."""
+    import ssl  # noqa: PLC0415
+
     known = ssl.get_default_verify_paths()
     found = [path for path in (known.cafile, known.capath) if path]
     if not known.cafile and not any(Path(path).glob("*.0") for path in found):

@@ -16,18 +16,15 @@ Three things make this more than a call of `pip config list`:
 
 from __future__ import annotations
 
-import ast
-import configparser
 import contextlib
-import importlib.util
 import json
 import os
 import re
 import socket
 import subprocess
 import sys
-from dataclasses import dataclass, field
 from hashlib import blake2b
+from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -79,11 +76,10 @@ class PipMissing(DpipError):
     default_hint = "activate an environment that has pip, or run `python -m ensurepip`"
 
 
-@dataclass(frozen=True, slots=True)
-class PipSettings:
+class PipSettings(NamedTuple):
     """pip's settings by section, as `pip config list` prints them; the order is pip's."""
 
-    values: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    values: Mapping[str, Mapping[str, str]] = {}
 
     def get(self, key: str) -> str | None:
         """Return the value that `pip install` would use."""
@@ -120,7 +116,8 @@ def has_pip(python: Path) -> bool:
         python.samefile(sys.executable) and python.parent == Path(sys.executable).parent
     )
     if is_this_python:
-        return importlib.util.find_spec("pip") is not None
+        # Not `importlib.util.find_spec`: setuptools hooks into that, and imports more for "pip".
+        return PathFinder.find_spec("pip") is not None
     for place in ("lib/python*/site-packages", "Lib/site-packages"):
         if any(environment_of(python).glob(f"{place}/pip/__main__.py")):
             return True
@@ -171,8 +168,7 @@ def public_index(python: Path | None = None) -> PublicIndex:
     return PublicIndex(*found.split())
 
 
-@dataclass(frozen=True, slots=True)
-class PipIndexes:
+class PipIndexes(NamedTuple):
     """Where to look for packages, and how to connect."""
 
     index_url: str
@@ -236,6 +232,8 @@ def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:
         return url
     # pip reads only the files on the disk, so their restored text is parsed here. The earlier
     # index may be in another file than the node's URL: in that of the system, for example.
+    import configparser  # noqa: PLC0415 - rarely needed
+
     for text in texts:
         parser = configparser.RawConfigParser()
         with contextlib.suppress(configparser.Error):
@@ -375,6 +373,8 @@ def _run(command: Sequence[object], variables: Mapping[str, str]) -> str:
 
 
 def _literal(text: str) -> str:
+    import ast  # noqa: PLC0415 - rarely needed
+
     try:
         return str(ast.literal_eval(text))
     except (ValueError, SyntaxError):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib.util
-import ssl
 import sys
 from pathlib import Path
 
@@ -18,6 +17,8 @@ BUNDLES = (
 
 def system_roots() -> bytes:
     """Return the authorities as PEM, with those that an administrator has added."""
+    import ssl
+
     if sys.platform == "win32":
         server = ssl.Purpose.SERVER_AUTH.oid
         stored = (

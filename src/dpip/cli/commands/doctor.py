@@ -68,7 +68,7 @@ def run(args: argparse.Namespace) -> int:
     if record.node:
         set_up |= {"pip", "uv"}
     if record.port:
-        tools = _unless_port_taken(tools, dataclasses.replace(config, port=record.port))
+        tools = _unless_port_taken(tools, config._replace(port=record.port))
     if node_url is None or urlsplit(node_url).port != urlsplit(used).port:
         tools = _not_reaching(tools, f"it is set up, but the node does not answer at {used}")
     of_folder = [examine(config) for examine in command_table.doctor_of_folder()]

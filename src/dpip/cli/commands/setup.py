@@ -12,7 +12,7 @@ import json
 import os
 import socket
 import sys
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -116,7 +116,7 @@ def set_up(
         raise UsageError("--port must be between 1 and 65535")
     # The port of the home counts here, not that of the environment.
     own = _own_settings(config, port)
-    config = replace(config, **own)
+    config = config._replace(**own)
     require_port(config)
     node = _url(config, scope)
     indexes = _public_hosts(config).indexes
@@ -280,7 +280,7 @@ def _is_free(host: str, port: int) -> bool:
 def _url(config: Settings, scope: str) -> str:
     """Return the URL by which tools reach the home's node, with a token if reading needs one."""
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.host, config.host)
-    url = replace(config, host=host).url
+    url = config._replace(host=host).url
     if scope == "global":
         return url
     if Credentials().find(url):

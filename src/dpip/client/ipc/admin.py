@@ -8,7 +8,6 @@ lines of JSON instead. `operations.py` has the names.
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import socket
 import time
@@ -18,6 +17,7 @@ from urllib.parse import urlencode, urlsplit
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.node_proof import NotOurNode, require_proof
 from dpip.base.timeouts import Timeouts
+from dpip.client.ipc.messages import request
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import is_locked, read_record, resume_if_suspended
 
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
+    from dpip.client.ipc.messages import Response
     from dpip.client.ipc.process import RunningNode
 
 TIMEOUT = 60.0
@@ -68,44 +69,38 @@ class Admin:
     def get(self, name: str, /, **arguments: object) -> Any:
         """Ask a question. Arguments are sent as text."""
         query = urlencode(arguments, errors="surrogateescape")
-        with self._request("GET", f"{name}?{query}", None, TIMEOUT) as response:
-            return json.load(response)
+        with self._request(f"{name}?{query}", None, TIMEOUT) as response:
+            return response.json()
 
     def post(self, name: str, /, **arguments: object) -> Any:
         """Make a change, which is in force when this returns. Arguments are sent as JSON."""
-        with self._request("POST", name, json.dumps(arguments), TIMEOUT) as response:
-            return json.load(response)
+        with self._request(name, json.dumps(arguments), TIMEOUT) as response:
+            return response.json()
 
     def stream(self, name: str, /, **arguments: object) -> Generator[Any]:
         """Run a long operation and yield its reports. Closing the iterator cancels it."""
-        with self._request("POST", name, json.dumps(arguments), None) as response:
-            for line in response:
-                if "error" in (report := json.loads(line)):
+        with self._request(name, json.dumps(arguments), None) as response:
+            for report in response.json_lines():
+                if "error" in report:
                     raise _error(report)
                 yield report
 
     @contextlib.contextmanager
-    def _request(
-        self, method: str, path: str, body: str | None, timeout: float | None
-    ) -> Iterator[http.client.HTTPResponse]:
+    def _request(self, path: str, body: str | None, timeout: float | None) -> Iterator[Response]:
         node = self.node
         resume_if_suspended(self._home, node)
         headers = {"Authorization": f"Bearer {self._owner.admin_token(node.pid, node.started)}"}
-        with contextlib.closing(http_connection(node.url, timeout)) as connection:
-            try:
-                # An operation may take long, but a node that works proves itself at once.
-                seconds = Timeouts.from_environment().node_settling
-                connection.sock = connect(node.url, self._owner.token(), timeout=seconds)
-                connection.sock.settimeout(timeout)
-                connection.request(method, f"/admin/{path}", body, headers)
-                with connection.getresponse() as response:
-                    if response.status != 200:
-                        raise _error(json.load(response))
-                    yield response
-            except (OSError, ValueError, http.client.HTTPException) as error:
-                raise NotRunning(
-                    f"{node.url} does not answer: {error}", hint=RESTART_HINT
-                ) from None
+        try:
+            # An operation may take long, but a node that works proves itself at once.
+            seconds = Timeouts.from_environment().node_settling
+            connection = connect(node.url, self._owner.token(), timeout=seconds)
+            connection.settimeout(timeout)
+            with request(connection, node.url, f"/admin/{path}", headers, body) as response:
+                if response.status != 200:
+                    raise _error(response.json())
+                yield response
+        except (OSError, ValueError) as error:
+            raise NotRunning(f"{node.url} does not answer: {error}", hint=RESTART_HINT) from None
 
 
 def connect(
@@ -115,11 +110,8 @@ def connect(
 
     With `pid`, it must be that process. Raises NotOurNode, and other kinds of OSError.
     """
-    parts = urlsplit(url)
     with contextlib.ExitStack() as unproved:
-        address = parts.hostname or "", parts.port or 80
-        found = unproved.enter_context(socket.create_connection(address, timeout or TIMEOUT))
-        found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        found = unproved.enter_context(connect_to_anybody(url, timeout or TIMEOUT))
         if require_proof(found, token) != pid and pid is not None:
             raise NotOurNode("the node has been replaced by another one")
         found.settimeout(timeout)
@@ -127,15 +119,19 @@ def connect(
     return found
 
 
-def http_connection(url: str, timeout: float | None) -> http.client.HTTPConnection:
-    """Return an HTTP client for a node, which is not connected yet."""
+def connect_to_anybody(url: str, timeout: float) -> socket.socket:
+    """Return a connection to whoever listens at the URL of a node. Raises OSError."""
     parts = urlsplit(url)
-    return http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout)
+    # A host that is given as text makes Python import its IDNA codec, even for an address.
+    host: Any = parts.hostname or ""
+    address = host.encode() if host.isascii() else host, parts.port or 80
+    found = socket.create_connection(address, timeout)
+    found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return found
 
 
 def _is_listening(url: str) -> bool:
-    with contextlib.suppress(OSError), contextlib.closing(http_connection(url, 2.0)) as connection:
-        connection.connect()
+    with contextlib.suppress(OSError), connect_to_anybody(url, 2.0):
         return True
     return False
 

@@ -12,9 +12,8 @@ import json
 import os
 import sys
 import time
-from dataclasses import asdict, dataclass, fields
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import __version__
 from dpip.base.errors import AlreadyRunning, DiskFull, HomeNotWritable
@@ -32,8 +31,7 @@ STARTED_WITH = "DPIP_STARTED_WITH"
 """Variable that hands `RunningNode.variables` to a new node, as JSON."""
 
 
-@dataclass(frozen=True, slots=True)
-class RunningNode:
+class RunningNode(NamedTuple):
     """A node's process. `started` tells it from other processes that had the same ID.
 
     `variables` is None unless a command has started the node for itself, see `control.py`.
@@ -90,7 +88,7 @@ def node_record(home: Path, url: str) -> Iterator[None]:
     record = RunningNode(*this_process(), url, __version__, variables, code_state(), code_digest())
     temporary = path.with_suffix(".tmp")
     try:
-        temporary.write_text(json.dumps(asdict(record)) + "\n")
+        temporary.write_text(json.dumps(record._asdict()) + "\n")
         replace(temporary, path)
     except OSError as error:
         kind = DiskFull if error.errno == 28 else HomeNotWritable
@@ -110,7 +108,7 @@ def read_record(home: Path) -> RunningNode | None:
             with open_shared(Home(place).node_record) as file:
                 found = json.load(file)
             # Another version may have more fields.
-            record = RunningNode(*(found.get(field.name) for field in fields(RunningNode)))
+            record = RunningNode(*map(found.get, RunningNode._fields))
         except (AttributeError, OSError, ValueError):
             continue
         if is_alive(record):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from dataclasses import replace
 from typing import TYPE_CHECKING, NoReturn
 
 from dpip.features.peers.client import PeerClient
@@ -123,8 +122,7 @@ def _timeouts_for(settings: Settings) -> Timeouts:
     timeouts = settings.timeouts
     if settings.cluster or not settings.lan:
         return timeouts
-    return replace(
-        timeouts,
+    return timeouts._replace(
         peer_response=timeouts.peer_response / LAN_HASTE,
         peer_progress=timeouts.peer_progress / LAN_HASTE,
         peer_document=timeouts.peer_document / LAN_HASTE,

@@ -101,7 +101,7 @@ async def compare(
         index = await _open_newest(settings, Subscription.parse(text), stack)
         with Databases(settings.home) as databases:
             routes, url = databases.routes(), saved_index_url(settings, databases.catalog)
-        upstream = ConfiguredIndex(replace(settings, index_url=url))
+        upstream = ConfiguredIndex(settings._replace(index_url=url))
         stack.push_async_callback(upstream.aclose)
         names = names or await index.directories()
         report = IndexComparison(index=index.label, root=str(index.root()), total=len(names))
@@ -134,7 +134,7 @@ async def _open_newest(
         ]
         wanted = replace(wanted, gateways=followed[0].gateways if followed else ())
     blocks = stack.enter_context(ipfs_content.opened(settings))
-    settings = replace(settings, followed_indexes=(str(refresh_heads.with_key(settings, wanted)),))
+    settings = settings._replace(followed_indexes=(str(refresh_heads.with_key(settings, wanted)),))
     following = open_followed_indexes(settings, blocks)
     stack.push_async_callback(following.aclose)
     await following.refresh()

@@ -107,7 +107,7 @@ def look_up(settings: Settings, name: str, gateways: tuple[str, ...] = ()) -> No
     if settings.offline or is_own or not (gateways or settings.kubo):
         return
     wanted = replace(with_key(settings, wanted), gateways=gateways)
-    failure = refresh(replace(settings, followed_indexes=(str(wanted),))).get(wanted.label)
+    failure = refresh(settings._replace(followed_indexes=(str(wanted),))).get(wanted.label)
     head = wanted.head(settings.home)
     if failure is not None and (head is None or head.expires <= time.time_ns()):
         raise failure
@@ -131,7 +131,7 @@ def check_root(settings: Settings, followed: Subscription) -> None:
     path = followed.path(settings.home)
     if path is None or not (followed.urls or settings.kubo):
         return
-    with opened(replace(settings, followed_indexes=(str(followed),)), path) as store:
+    with opened(settings._replace(followed_indexes=(str(followed),)), path) as store:
         try:
             unixfs.get(store, unixfs.split(path)[0])
         except IpfsError as error:

@@ -12,7 +12,6 @@ import socket
 import sys
 import time
 from contextlib import aclosing, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -111,10 +110,10 @@ def own_url(loaded: Settings, listening: str) -> str:
         return loaded.public_url
     is_everywhere = loaded.host in {"0.0.0.0", "::"}
     host = socket.gethostname().partition(".")[0] if is_everywhere else loaded.host
-    named = replace(loaded, host=next(iter(loaded.allowed_hosts), host))
+    named = loaded._replace(host=next(iter(loaded.allowed_hosts), host))
     if loaded.tls_files:
-        return replace(named, port=loaded.tls_port).url.replace("http", "https", 1)
-    return replace(named, port=urlsplit(listening).port or 80).url
+        return named._replace(port=loaded.tls_port).url.replace("http", "https", 1)
+    return named._replace(port=urlsplit(listening).port or 80).url
 
 
 def _join(args: argparse.Namespace) -> Result:

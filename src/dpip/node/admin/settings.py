@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
@@ -47,7 +47,7 @@ class LiveSettings:
         """
         wanted = self._load()
         for names, apply in self._appliers.items():
-            updated = replace(self._current, **{each: getattr(wanted, each) for each in names})
+            updated = self._current._replace(**{each: getattr(wanted, each) for each in names})
             if updated != self._current:
                 apply(updated)
                 self._current = updated

@@ -6,8 +6,7 @@ This is imported before each install, so it uses only the standard library.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
 if TYPE_CHECKING:
@@ -27,8 +26,7 @@ TABLES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
 """Tools and their arrays of indexes, by file. A script has those of pyproject.toml."""
 
 
-@dataclass(frozen=True, slots=True)
-class DeclaredIndex:
+class DeclaredIndex(NamedTuple):
     """A row in an array of indexes."""
 
     tool: str
@@ -42,7 +40,7 @@ class DeclaredIndex:
     is_flat: bool
     """Whether it is a list of files, as for --find-links."""
     keys: Keys
-    row: Mapping[str, Any] = field(compare=False)
+    row: Mapping[str, Any]
 
 
 def declared_indexes(

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import functools
 import time
-from dataclasses import replace
 
 import pytest
 from starlette.requests import Request
@@ -282,7 +281,7 @@ def test_a_signed_page_counts_only_while_the_secret_does(run: Run, etag: str, se
         assert local.index.full_pages == 1
         for url, is_kept in ((first, True), (second, not secret)):
             node = local.nodes[url]
-            node.features.peers.apply_settings(replace(node.settings, cluster_secret="new"))
+            node.features.peers.apply_settings(node.settings._replace(cluster_secret="new"))
             # Writes are done in order, so this one waits for the deletion.
             node.stored.catalog.write(lambda _: None).result()
             assert (node.stored.catalog.project("demo") is not None) == is_kept

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
 from itertools import islice
@@ -84,7 +84,7 @@ def verify(
     compares = options.upstream or options.provenance
     with Databases(settings.home) as databases:
         catalog = databases.catalog
-        settings = replace(settings, index_url=saved_index_url(settings, catalog))
+        settings = settings._replace(index_url=saved_index_url(settings, catalog))
         counts = totals(catalog)
         total = counts["archives"] + counts["pages"] * compares
         if options.names:

@@ -72,7 +72,7 @@ def unfollow(config: settings.Settings, gone: Subscription) -> list[str]:
 
 def _keep(config: settings.Settings, wanted: Subscription, *, quiet: bool) -> None:
     """Store all of an index. One without a source here is left to the node and its peers."""
-    config = replace(config, followed_indexes=(str(wanted),))
+    config = config._replace(followed_indexes=(str(wanted),))
     if not (wanted.urls or config.kubo):
         sys.stderr.write("the node fetches what is missing from its peers: see `dpip status`\n")
         return
@@ -103,7 +103,7 @@ def _save(config: settings.Settings, texts: list[str]) -> list[str]:
             for one in ended:
                 release(archives, one.label, only_whole=one.label in now)
     if ended or any(one.keep or one.root for one in now.values()):
-        kubo.update_daemon(replace(config, followed_indexes=tuple(texts)), "the setting is saved")
+        kubo.update_daemon(config._replace(followed_indexes=tuple(texts)), "the setting is saved")
     return texts
 
 
