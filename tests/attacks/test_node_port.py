@@ -27,7 +27,8 @@ from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import RunningNode
 from dpip.client.ipc.relay_protocol import plan_headers
-from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.proxy import Proxy
+from dpip.client.proxy_state import NodeAccess
 from dpip.client.tool_settings import ToolSettings
 
 pytestmark = pytest.mark.process

@@ -26,7 +26,8 @@ from dpip.base.http.credentials import basic
 from dpip.base.system.files import is_private, user_id
 from dpip.base.system.sockets import ClientSocket
 from dpip.client.certificates import certificate_for, trusted
-from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.proxy import Proxy
+from dpip.client.proxy_state import NodeAccess
 from dpip.client.tool_settings import ToolSettings
 
 if sys.platform != "win32":
@@ -246,7 +247,7 @@ def test_only_package_tools_reach_the_node(  # noqa: PLR0917
 ) -> None:
     """`process` is empty where the system does not tell whose connection it is."""
     found = [process.split()] if process else []
-    monkeypatch.setattr("dpip.client.proxy.client_commands", lambda *_: iter(found))
+    monkeypatch.setattr("dpip.client.proxy_state.client_commands", lambda *_: iter(found))
     certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(NODE, "token")
     settings = ToolSettings(ConnectionSettings())
     with Proxy(node, [INDEX], certificate, settings, expects_tools=expects_tools) as proxy:

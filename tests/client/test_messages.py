@@ -4,23 +4,25 @@ import io
 
 import pytest
 
-from dpip.client.ipc.messages import MAX_HEAD, Response
+from dpip.client.ipc.messages import MAX_HEAD, NodeResponse
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
 def test_a_body_with_a_length() -> None:
-    response = Response(io.BytesIO(b"HTTP/1.1 404 Not Found\r\nContent-Length: 3\r\n\r\n[1]more"))
+    response = NodeResponse(
+        io.BytesIO(b"HTTP/1.1 404 Not Found\r\nContent-Length: 3\r\n\r\n[1]more")
+    )
     assert (response.status, response.json()) == (404, [1])
 
 
 def test_lines_need_not_end_where_chunks_do() -> None:
-    response = Response(io.BytesIO(CHUNKED + b"3\r\n1\n[\r\n3\r\n2]\n\r\n0\r\n\r\n"))
+    response = NodeResponse(io.BytesIO(CHUNKED + b"3\r\n1\n[\r\n3\r\n2]\n\r\n0\r\n\r\n"))
     assert list(response.json_lines()) == [1, [2]]
 
 
 def test_a_node_that_ends_during_an_operation_does_not_seem_to_have_finished() -> None:
-    lines = Response(io.BytesIO(CHUNKED + b"2\r\n1\n\r\n")).json_lines()
+    lines = NodeResponse(io.BytesIO(CHUNKED + b"2\r\n1\n\r\n")).json_lines()
     assert next(lines) == 1
     with pytest.raises(ValueError, match="invalid literal"):
         next(lines)
@@ -38,4 +40,4 @@ def test_a_node_that_ends_during_an_operation_does_not_seem_to_have_finished() -
 )
 def test_what_is_no_complete_response_is_an_error(sent: bytes) -> None:
     with pytest.raises(ValueError, match="the response is"):
-        Response(io.BytesIO(sent)).json()
+        NodeResponse(io.BytesIO(sent)).json()

@@ -25,7 +25,8 @@ from dpip.client.certificates import certificate_for, trusted
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.named_files import NamedFiles
-from dpip.client.proxy import NodeAccess, ProxiedIndexes, Proxy
+from dpip.client.proxy import Proxy
+from dpip.client.proxy_state import NodeAccess, ProxiedIndexes
 from dpip.client.tool_settings import ToolSettings
 from dpip.node.relay.responses import _own_etag
 

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.client.proxy import Origin, Proxy
+    from dpip.client.proxy_state import Origin, ProxyState
 
 HASHES_IN_HEADER = 100
 """The node refuses a much longer header."""
@@ -49,13 +49,13 @@ _ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz", ".tar.bz2")
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
-def serve_plain(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> None:
+def serve_plain(proxy: ProxyState, client: socket.socket, request: ProxiedRequest) -> None:
     """Answer plain HTTP, as in `GET http://host/simple/flask/`. Each request names its host."""
     _Requests(proxy, client, None).serve(request)
 
 
 def serve_index(
-    proxy: Proxy, client: socket.socket, place: Origin, context: ssl.SSLContext
+    proxy: ProxyState, client: socket.socket, place: Origin, context: ssl.SSLContext
 ) -> None:
     """Answer in place of a host, with a certificate of the proxy's own."""
     client.sendall(CONNECTED)
@@ -77,7 +77,7 @@ def serve_index(
 
 
 def serve_tunnel(
-    proxy: Proxy, client: socket.socket, place: Origin, request: ProxiedRequest
+    proxy: ProxyState, client: socket.socket, place: Origin, request: ProxiedRequest
 ) -> None:
     """Copy the bytes between a client and a host, in both directions."""
     try:
@@ -99,7 +99,7 @@ class _Requests:
     `place` is the origin that the client is connected to; None if each request names its own.
     """
 
-    def __init__(self, proxy: Proxy, client: socket.socket, place: Origin | None) -> None:
+    def __init__(self, proxy: ProxyState, client: socket.socket, place: Origin | None) -> None:
         self._proxy = proxy
         self._client = client
         self._place = place
@@ -308,7 +308,11 @@ def _note(report: ProxyReport, host: str, response: ResponseStart) -> None:
 
 
 def _for_node(
-    proxy: Proxy, place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
+    proxy: ProxyState,
+    place: Origin,
+    path: str,
+    request: ProxiedRequest,
+    settings: ConnectionSettings,
 ) -> bytes:
     """Return a request for an index, or for the node itself, as the node gets it."""
     node = proxy.node

@@ -1,6 +1,6 @@
 """HTTP messages in the proxy: h11 parses their heads, and their bodies stay as they are.
 
-h11 is imported at the first request: a tool with nothing to do should not wait for it.
+h11 is imported late, while the tool starts: one with nothing to do should not wait for it.
 """
 
 # ruff: noqa: PLC0415

@@ -22,7 +22,8 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.system.keychain import trusted_in_keychains
 from dpip.client.certificates import Authority, certificate_for, trusted
-from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.proxy import Proxy
+from dpip.client.proxy_state import NodeAccess
 from dpip.client.tool_settings import ToolSettings
 
 HOST = "index.invalid"

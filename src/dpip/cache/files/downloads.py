@@ -253,7 +253,7 @@ class Downloader:
         self, record: FileRecord, download: PartialDownload, transfer: FileTransfer
     ) -> StoredArchive:
         """Store a file; start again if it is wrong, as long as no client would notice."""
-        download.resumed = self._part(record).exists()
+        download.resumed = transfer.path.exists()
         if not record.is_verifiable and download.resumed:
             # Without a hash, nothing proves that the old part belongs to the same file.
             await self._drop_part(record, download)
@@ -330,7 +330,7 @@ class Downloader:
         self, record: FileRecord, found: Transferred, transfer: FileTransfer
     ) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
-        part, sha256 = self._part(record), found.sha256
+        part, sha256 = transfer.path, found.sha256
         detail, path = "", record.digest_path
         if record.required_blake2b not in {"", found.blake2b}:
             detail = "its BLAKE2b differs from the one in its URL"
@@ -362,13 +362,13 @@ class Downloader:
         if self._audience is not None:
             await self._audience.before_storing(record, sha256)
         with disk_errors(part):
-            whole = await self._put(record, sha256)
+            whole = await self._put(record, part, sha256)
         await self._record(record, whole, found.cid, transfer)
         return whole
 
-    async def _put(self, record: FileRecord, sha256: str) -> StoredArchive:
+    async def _put(self, record: FileRecord, part: Path, sha256: str) -> StoredArchive:
         """Move a verified file into the store. Clients do not wait for a slow upload."""
-        part, download = self._part(record), self._running[_download_id(record)]
+        download = self._running[_download_id(record)]
         loop, size = asyncio.get_running_loop(), part.stat().st_size
         # If the store is a bucket, `put` is an upload, during which installers could time out.
         timer = loop.call_later(self._timeouts.storing, download.release, part, size)

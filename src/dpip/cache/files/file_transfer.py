@@ -50,6 +50,7 @@ from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavai
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from pathlib import Path
 
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.partial_download import Editions, PartialDownload
@@ -107,6 +108,11 @@ class FileTransfer:
         self._is_discarding = False
         self.sizes: Counter[str] = Counter()
         """The bytes that each source has added to the file, by its name."""
+
+    @property
+    def path(self) -> Path:
+        """The partial file."""
+        return self._request.path
 
     @property
     def source(self) -> str:

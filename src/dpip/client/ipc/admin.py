@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
-    from dpip.client.ipc.messages import Response
+    from dpip.client.ipc.messages import NodeResponse
     from dpip.client.ipc.process import RunningNode
 
 TIMEOUT = 60.0
@@ -86,7 +86,9 @@ class Admin:
                 yield report
 
     @contextlib.contextmanager
-    def _request(self, path: str, body: str | None, timeout: float | None) -> Iterator[Response]:
+    def _request(
+        self, path: str, body: str | None, timeout: float | None
+    ) -> Iterator[NodeResponse]:
         node = self.node
         resume_if_suspended(self._home, node)
         headers = {"Authorization": f"Bearer {self._owner.admin_token(node.pid, node.started)}"}

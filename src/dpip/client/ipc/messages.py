@@ -23,7 +23,7 @@ MAX_HEAD = 2**16
 PIECE = 2**16
 
 
-class Response:
+class NodeResponse:
     """A status, and a body that is read on demand.
 
     Raises OSError, and ValueError for a response that is invalid or incomplete.
@@ -77,7 +77,7 @@ def request(
     path: str,
     headers: Mapping[str, str],
     body: str | None = None,
-) -> Iterator[Response]:
+) -> Iterator[NodeResponse]:
     """Send a GET to the node at `url`, or with a `body` a POST. The connection is closed after.
 
     Raises OSError and ValueError.
@@ -88,4 +88,4 @@ def request(
     lines += [f"{name}: {value}" for name, value in fields.items()]
     with connection, connection.makefile("rb") as stream:
         connection.sendall("\r\n".join([*lines, "", ""]).encode("latin-1") + content)
-        yield Response(stream)
+        yield NodeResponse(stream)
