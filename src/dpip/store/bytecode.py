@@ -36,7 +36,8 @@ class BytecodeStore:
     def get(self, wheel: str, python: str) -> dict[str, bytes]:
         """Return what `put` has stored; nothing if that is missing or damaged.
 
-        `wheel` is a SHA-256, and `python` any text that tells one compiler from all others.
+        `wheel` is the SHA-256 of a wheel or of its sources, and `python` any text that tells one
+        compiler from all others.
         """
         path = self._path(wheel, python)
         try:

@@ -37,6 +37,7 @@ def environ(tmp_path: Path) -> dict[str, str]:
     venv.create(tmp_path / "venv", symlinks=True)
     return {
         **os.environ,
+        "DPIP_HOME": str(tmp_path / "home"),
         "MARK": str(tmp_path / "mark"),
         "PIP_CONFIG_FILE": os.devnull,
         "PIP_DISABLE_PIP_VERSION_CHECK": "1",
@@ -75,6 +76,29 @@ def test_the_environment_is_as_pip_leaves_it(
     assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), environ) == 0
     assert contents(folder) == before
     assert not [*folder.rglob("demo*")]
+
+
+def test_the_same_sources_are_compiled_once_whatever_record_claims(
+    environ: dict[str, str], tmp_path: Path
+) -> None:
+    (tmp_path / "home").mkdir()
+    path = tmp_path / "other-1.0-py3-none-any.whl"
+    with zipfile.ZipFile(path) as archive:
+        members = {name: archive.read(name) for name in archive.namelist()}
+
+    def install(source: bytes) -> tuple[bytes, set[int]]:
+        """Return what the module prints, and the inodes in the store: a new entry has a new one."""
+        path.write_bytes(zip_bytes(members | {"other/__init__.py": source}))
+        assert run_pip(pip(tmp_path, "install", "--force-reinstall", "other"), environ) == 0
+        words = [str(tmp_path / "venv/bin/python"), "-c", "import other"]
+        entries = {each.stat().st_ino for each in tmp_path.glob("home/bytecode/*")}
+        return subprocess.check_output(words).strip(), entries
+
+    printed, entries = install(b"print(1)")
+    assert (printed, len(entries)) == (b"1", 1)
+    assert install(b"print(1)") == (b"1", entries)
+    printed, entries = install(b"print(2)")
+    assert (printed, len(entries)) == (b"2", 2)
 
 
 # These stop dpip from within one of its children, so at a known moment.

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import csv
+import hashlib
 import os
 import re
 import shutil
@@ -22,7 +23,7 @@ import struct
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
 
     from dpip.features.install.environment import PythonFacts
@@ -107,7 +108,7 @@ class Compiler:
         workers: Workers,
         python: PythonFacts,
         environ: Mapping[str, str],
-        store: BytecodeStore | None = None,
+        store: BytecodeStore,
     ) -> None:
         assert python.compiler is not None
         self._workers = workers
@@ -118,15 +119,16 @@ class Compiler:
     def compile(self, files: InstalledFiles, wheel: str = "") -> None:
         """Write the bytecode of a distribution, and add it to its list of files. Raises OSError.
 
-        `wheel` is the SHA-256 of the wheel that it is from, if it should be kept in the store.
+        `wheel` is the SHA-256 of the wheel that it is from, if that is known.
         """
         sources = files.sources()
         if not sources:
             return
-        # No source can contain the hash of its own wheel.
-        placeholder = wheel or os.urandom(32).hex()
-        store = self._store if wheel else None
-        compiled = store.get(wheel, self._facts.identity) if store else {}
+        # The first line of a script names its environment, so its hash is no good elsewhere.
+        lasting = [name for name in sources if not name.startswith("../")]
+        # No module can contain a hash that covers it.
+        placeholder = key = wheel or _digest(files, lasting)
+        compiled = self._store.get(key, self._facts.identity)
         missing = {name: status.st_size for name, status in sources.items() if name not in compiled}
         tasks = []
         for names in _in_portions(missing):
@@ -135,10 +137,8 @@ class Compiler:
             tasks.append((names, task))
         for names, task in tasks:
             compiled.update(zip(names, task.result(), strict=True))
-        # The first line of a script names its environment, so its hash is no good elsewhere.
-        lasting = {name: code for name, code in compiled.items() if not name.startswith("../")}
-        if store and not lasting.keys().isdisjoint(missing):
-            store.put(wheel, self._facts.identity, lasting)
+        if not missing.keys().isdisjoint(lasting):
+            self._store.put(key, self._facts.identity, {name: compiled[name] for name in lasting})
         try:
             self._write(files, sources, compiled, placeholder)
         finally:
@@ -167,6 +167,19 @@ class Compiler:
             target = f"{folder}/{filename.removesuffix('.py')}{self._facts.suffix}"
             _write_whole(files.path(target), code)
             files.add(target)
+
+
+def _digest(files: InstalledFiles, names: Iterable[str]) -> str:
+    """Return a SHA-256 of some sources and their names, which stands in for that of their wheel.
+
+    The hashes in RECORD would not do: pip copies them unchecked, so a wheel could claim those of
+    another, and have its own code stored in that one's place.
+    """
+    digest = hashlib.sha256()
+    for name in sorted(names):
+        with open(files.path(name), "rb", 0) as file:
+            digest.update(ascii((name, hashlib.sha256(file.read()).hexdigest())).encode())
+    return digest.hexdigest()
 
 
 def _in_portions(sizes: Mapping[str, int]) -> Iterator[list[str]]:

@@ -1,8 +1,8 @@
 """pip's way: pip does the job, and dpip compiles the bytecode on all cores.
 
 pip runs with `--no-compile`. Afterwards, each distribution with a new list of files is compiled,
-and the bytecode is added to that list. So the environment is as pip would have left it, also for
-uninstalling.
+unless the store has bytecode for the very same sources. The bytecode is added to that list, so the
+environment is as pip would have left it, also for uninstalling.
 
 pip compiles by itself if it installs to another place than the environment, and if its arguments
 are not understood.
@@ -21,6 +21,7 @@ from dpip.client.target_environment import pip_process
 from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
 from dpip.features.install.options import ELSEWHERE
 from dpip.features.install.workers import Workers
+from dpip.settings import find_home
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -46,9 +47,14 @@ def run_pip(
     new = [
         (path, state[0]) for path, state in _records(python).items() if before.get(path) != state
     ]
+    if not new:
+        return 0
+    from dpip.store.bytecode import BytecodeStore  # noqa: PLC0415 - pip need not wait for it
+
+    store = BytecodeStore(find_home(environ=environ))
     try:
         with Workers(python.executable, environ) as workers:
-            compiler = Compiler(workers, python, environ)
+            compiler = Compiler(workers, python, environ, store)
             workers.for_each(new, lambda each: compiler.compile(InstalledFiles(*each)))
     except (OSError, ValueError, csv.Error) as error:
         sys.stderr.write(f"dpip: warning: not all bytecode was compiled: {error}\n")
