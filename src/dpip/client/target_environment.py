@@ -98,16 +98,29 @@ def pip_process(
     stopped would go on installing. So the second is started at once, in the same way as pip does.
     """
     python, _, _, *arguments = command
-    has_target = len(arguments) > 1 and arguments[0] == "--python" and Path(arguments[1]).is_file()
+    target = named_python(arguments)
     # Of several `--python`, which may be abbreviated, pip takes the last.
     options = {word.partition("=")[0] for word in arguments[2:]}
-    has_target = has_target and options.isdisjoint("--python"[:end] for end in range(4, 9))
-    if has_target and python == sys.executable and (own := find_spec("pip")) and own.origin:
+    is_last = options.isdisjoint("--python"[:end] for end in range(4, 9))
+    if target and is_last and python == sys.executable and (own := find_spec("pip")) and own.origin:
         runner = Path(own.origin).with_name("__pip-runner__.py")
         if runner.is_file():
-            second = [str(Path(arguments[1]).absolute()), str(runner), *arguments]
+            second = [target, str(runner), *arguments]
             return second, {**environ, "_PIP_RUNNING_IN_SUBPROCESS": "1"}
     return with_safe_path(*command), environ
+
+
+def named_python(arguments: Sequence[str]) -> str | None:
+    """Return the program that pip would start if its arguments begin with `--python PROGRAM`.
+
+    It stays as it is spelled: Python keeps the `..` of a relative path in `sys.executable`, and so
+    it gets into the first line of scripts.
+    """
+    if len(arguments) < 2 or arguments[0] != "--python":
+        return None
+    # A name without a folder is left to pip, which looks for it here, but starts the one on PATH.
+    has_folder = Path(arguments[1]).name != arguments[1]
+    return arguments[1] if has_folder and Path(arguments[1]).is_file() else None
 
 
 def _require_supported(python: Path) -> None:

@@ -178,6 +178,26 @@ def test_of_two_pythons_pip_works_on_the_last(environ: dict[str, str], tmp_path:
     assert not list(tmp_path.glob(installed))
 
 
+@pytest.mark.parametrize("installer", ["pip", "dpip"])
+def test_scripts_spell_a_relative_python_as_pip_does(
+    environ: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installer: str
+) -> None:
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    command = [sys.executable, "-m", "pip", "--python", "../venv/bin/python", "install", "demo"]
+    scripts = [tmp_path / "venv/bin" / name for name in ("shipped.py", "generated.py")]
+    subprocess.run(command, env=environ, check=True)
+    expected = [path.read_bytes() for path in scripts]
+    venv.create(tmp_path / "venv", symlinks=True, clear=True)
+
+    # These two are what a proxy would add.
+    environ |= {"DPIP_OUTSIDE": "{}", "REQUESTS_CA_BUNDLE": os.devnull}
+    assert run_pip(command, environ, use_pip=installer == "pip") == 0
+    assert [path.read_bytes() for path in scripts] == expected
+    [said] = tmp_path.glob("venv/lib/*/site-packages/demo-1.0.dist-info/INSTALLER")
+    assert said.read_text() == f"{installer}\n"
+
+
 def test_a_row_of_record_outside_the_environment_is_not_compiled(
     environ: dict[str, str], tmp_path: Path
 ) -> None:

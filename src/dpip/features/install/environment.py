@@ -16,6 +16,7 @@ import msgspec
 
 from dpip.base.http.pip_config import pip_of
 from dpip.base.safe_path import with_safe_path
+from dpip.client.target_environment import named_python
 from dpip.features.install.options import LeftToPip
 
 if TYPE_CHECKING:
@@ -72,15 +73,15 @@ class PipCommand:
 
     def __init__(self, words: Sequence[str]) -> None:
         self.start, self.arguments = list(words[:3]), list(words[3:])
-        self.python = Path(words[0])
+        self.python = words[0]
         self.pip_folder = ""
         """The folder that has pip, if `python` is not the one that pip belongs to."""
-        if len(words) > 4 and words[3] == "--python" and Path(words[4]).is_file():
+        if target := named_python(self.arguments):
             own = find_spec("pip") if words[0] == sys.executable else None
-            pip = Path(own.origin).parent if own and own.origin else pip_of(self.python)
+            pip = Path(own.origin).parent if own and own.origin else pip_of(Path(self.python))
             if pip is not None:
                 self.start, self.arguments = list(words[:5]), list(words[5:])
-                self.python, self.pip_folder = Path(words[4]).absolute(), str(pip.parent)
+                self.python, self.pip_folder = target, str(pip.parent)
 
 
 class PythonProbe:
