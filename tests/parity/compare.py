@@ -32,6 +32,8 @@ class Outcome:
     requests: tuple[str, ...] = ()
     allowed: str = ""
     """Why a difference is allowed: "outage", "offline", "rule" or "forged"."""
+    modes: dict[str, int] = field(default_factory=dict)
+    """The permissions of `files`."""
 
     @property
     def summary(self) -> str:
@@ -91,6 +93,9 @@ def _in_step(expected: Outcome, found: Outcome, before: list[Outcome]) -> Iterat
     elif not is_same:
         paths = {path for path, _ in expected.files.items() ^ found.files.items()}
         yield "result", f"installed files differ: {', '.join(sorted(paths))}"
+    elif expected.modes != found.modes:
+        paths = {path for path, _ in expected.modes.items() ^ found.modes.items()}
+        yield "result", f"permissions differ: {', '.join(sorted(paths))}"
     elif expected.lock != found.lock:
         old, new = (each.lock.decode().splitlines() for each in (expected, found))
         changes = [x for x in difflib.unified_diff(old, new, n=0, lineterm="") if x[0] != "@"][2:10]

@@ -1,6 +1,7 @@
-"""Public bug reports about indexes, rebuilt. docs/development/bug-reports.md has their links.
+"""Public bug reports about indexes and installers, rebuilt.
 
-Most run a command three times: cold, warm, and while the index is down.
+docs/development/bug-reports.md has their links. Most run a command three times: cold, warm,
+and while the index is down.
 """
 
 from __future__ import annotations
@@ -12,13 +13,14 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Any
+from urllib.parse import quote
 
 from tests.parity.cases import Case
-from tests.parity.indexes import JSON, Wheel
+from tests.parity.indexes import JSON, Gate, Member, Sdist, Wheel
 from tests.parity.network import PUBLIC, PUBLIC_FILES, STORE, Host, Request, Response
 from tests.parity.scenarios import LAMP, LAMP_FILE, NEW_LAMP, NOTHING, PUBLIC_URL, Steps, scenario
 from tests.parity.sides import SECRET, Side
-from tests.parity.tools import PYPROJECT, Command
+from tests.parity.tools import PYPROJECT, USER, Command, bare, with_login
 
 REPORTS: dict[Case, Steps] = {}
 report = partial(scenario, REPORTS)
@@ -434,3 +436,229 @@ def compressed_page_is_older(side: Side) -> str:
 
     _with_quirk(side, quirk)
     return _thrice(side)
+
+
+# The third twenty.
+
+SCRIPTS = "lamp-1.0.data/scripts"
+
+
+def _by_url(side: Side, wheel: Wheel = LAMP_WHEEL) -> str:
+    return f"{wheel.name} @ https://{side.host}/packages/{quote(wheel.filename)}"
+
+
+def _without_pip(side: Side, command: Command, expected: str = LAMP) -> str:
+    """As `_thrice`. If dpip left the job to pip, the case would no longer try its installer."""
+    command.arguments.append("-v")
+    _thrice(side, command, expected)
+    for outcome in side.outcomes[-3:] if side.is_dpip else ():
+        assert "dpip has done the job" in outcome.stderr, outcome.stderr
+    return expected
+
+
+def _install_lamp(side: Side, *members: Member) -> dict[str, bytes]:
+    """Install a lamp that also has these files. Return what the first command has installed."""
+    side.company.wheels[0] = replace(LAMP_WHEEL, more_members=members)
+    _without_pip(side, side.command())
+    return side.outcomes[0].files
+
+
+@report(tool="own-pip")
+def plus_in_url_is_escaped(side: Side) -> str:
+    side.company.wheels[0] = lamp = Wheel("lamp", "1.0+cpu", "company")
+    _with_quirk(side, lambda x, index: Response(403) if "+" in x.path else index(x))
+    return _without_pip(side, side.command(_by_url(side, lamp)), "lamp 1.0+cpu by company")
+
+
+@report(tool="uv-pip")
+def file_at_url_changes(side: Side) -> str:
+    """The host has only a date to tell the two files apart: even their sizes are the same."""
+    dates = ["Tue, 01 Jun 2021 12:00:00 GMT"]
+
+    def quirk(request: Request, index: Host) -> Response:
+        if not request.path.endswith(LAMP_FILE):
+            return index(request)
+        if request.headers.get("If-Modified-Since") == dates[-1]:
+            return Response(304)
+        return Response(200, side.company.wheels[0].content, {"Last-Modified": dates[-1]})
+
+    _with_quirk(side, quirk)
+    command = side.command(_by_url(side))
+    side.run(command)
+    side.company.wheels[0] = Wheel("lamp", "1.0", "nightly")
+    dates.append("Wed, 02 Jun 2021 12:00:00 GMT")
+    side.let_time_pass()
+    return _thrice(side, command, "lamp 1.0 by nightly")
+
+
+@report(tool="uv-pip")
+def redirect_has_a_login(side: Side) -> str:
+    side.network.hosts[STORE] = Gate(side.company, f"{USER}:{SECRET}")
+    store = with_login(f"https://{STORE}", SECRET)
+    _with_quirk(side, lambda x, index: _redirect(302, store + x.path) if _is_file(x) else index(x))
+    return _thrice(side)
+
+
+@report(tool="uv-pip", login="url")
+def download_is_redirected_to_sign_in(side: Side) -> str:
+    def quirk(request: Request, index: Host) -> Response:
+        if request.path == "/+login":
+            return Response(200, b"<form>Who are you?</form>", HTML)
+        is_refused = _is_file(request) and not request.login
+        return _redirect(302, "/+login") if is_refused else index(request)
+
+    _with_quirk(side, quirk)
+    assert side.run(side.command(_by_url(side), login="none")).code
+    return _thrice(side)
+
+
+@report(files="signed")
+def redirect_has_expired(side: Side) -> str:
+    working = side.network.hosts[side.host]
+    expired = _redirect(302, f"https://{STORE}/packages/{LAMP_FILE}?until=11%3A00")
+    _with_quirk(side, lambda x, index: expired if x.path.endswith(LAMP_FILE) else index(x))
+    assert side.run(side.command()).code
+    side.network.hosts[side.host] = working
+    return _thrice(side)
+
+
+@report(tool="own-pip")
+def sdist_has_a_content_encoding(side: Side) -> str:
+    side.company.wheels[0] = sdist = Sdist("lamp", "1.0", "company")
+    headers = {"Content-Type": "application/x-tar", "Content-Encoding": "gzip"}
+    side.company.replaced[sdist.filename] = Response(200, sdist.content, headers)
+    return _without_pip(side, side.command())
+
+
+@report(tool="own-pip", role="extra")
+def plus_in_link_is_an_entity(side: Side) -> str:
+    side.company.wheels[0] = Wheel("lamp", "1.0+a1b2", "company")
+    _edit_pages(side, r"\+", "&#43;")
+    return _without_pip(side, side.command(), "lamp 1.0+a1b2 by company")
+
+
+@report(tool="own-pip", role="find-links")
+def listing_has_an_empty_link(side: Side) -> str:
+    def quirk(request: Request, index: Host) -> Response:
+        response = index(request)
+        return replace(response, body=response.body.replace(b"<h1>", b'<h1><a href="">/</a>'))
+
+    _with_quirk(side, quirk)
+    return _without_pip(side, side.command())
+
+
+@report(tool="own-pip", role="extra")
+def two_indexes_have_one_file_name(side: Side) -> str:
+    """Each file gets into the store first. Of two equal candidates, pip takes the later one."""
+    side.public.wheels.append(Wheel("lamp", "1.0", "stranger"))
+    assert "lamp 1.0 by stranger" in side.run(bare("own-pip", ["lamp"])).summary
+    assert LAMP in side.run(side.command(role="default")).summary
+    return _without_pip(side, side.command())
+
+
+@report(tool="own-pip")
+def project_is_deleted(side: Side) -> str:
+    command = bare("own-pip", ["desk==1.0"])
+    assert not side.run(command).code
+    side.public.wheels = [x for x in side.public.wheels if x.name != "desk"]
+    side.let_time_pass()
+    return _thrice(side, command, NOTHING)
+
+
+@report(tool="own-pip", where="requirements")
+def wheel_is_added_after_locking(side: Side) -> str:
+    side.company.wheels[0] = Sdist("lamp", "1.0", "company")
+    command = side.command()
+    command.arguments.remove("lamp")
+    for each in side.company.wheels:
+        digest = hashlib.sha256(each.content).hexdigest()
+        command.append("project/requirements.txt", f"{each.name}==1.0 --hash=sha256:{digest}")
+    side.run(command)
+    side.company.wheels.append(Wheel("lamp", "1.0", "latecomer"))
+    side.let_time_pass()
+    return _without_pip(side, command)
+
+
+@report(tool="own-pip")
+def script_has_options_for_python(side: Side) -> str:
+    files = _install_lamp(side, Member(f"{SCRIPTS}/dim", b"#!python -E\nimport lamp\n", 0o755))
+    assert side.is_dpip or files["venv/bin/dim"].startswith(b"#!FOLDER/")
+    return LAMP
+
+
+@report(tool="own-pip")
+def scripts_include_a_folder(side: Side) -> str:
+    files = _install_lamp(side, Member(f"{SCRIPTS}/shades/red.txt", b"red\n"))
+    assert side.is_dpip or "venv/bin/shades/red.txt" in files
+    return LAMP
+
+
+@report(tool="own-pip")
+def files_are_executable(side: Side) -> str:
+    modes = {f"{SCRIPTS}/on": 0o755, f"{SCRIPTS}/off": 0o644, "switches/dim": 0o700}
+    _install_lamp(side, *(Member(path, b"#!/bin/sh\n", mode) for path, mode in modes.items()))
+    assert side.is_dpip or side.outcomes[0].modes["switches/dim"] & 0o100
+    return LAMP
+
+
+@report(tool="own-pip")
+def record_lacks_a_file(side: Side) -> str:
+    files = _install_lamp(side, Member("shades/red.py", b"# red\n", is_in_record=False))
+    assert side.is_dpip or "shades/red.py" in files
+    return LAMP
+
+
+@report(tool="own-pip")
+def two_wheels_have_one_file(side: Side) -> str:
+    path = "room/__init__.py"
+    side.company.wheels = [
+        replace(wheel, more_members=(Member(path, text),))
+        for wheel, text in zip(
+            side.company.wheels, (b"# Short.\n", b"# Much longer.\n"), strict=True
+        )
+    ]
+    _thrice(side)
+    assert side.is_dpip or side.outcomes[0].files[path] == b"# Short.\n"
+    return LAMP
+
+
+@report(tool="own-pip", role="extra")
+def extra_has_an_underscore(side: Side) -> str:
+    lines = "Provides-Extra: with_desk", "Requires-Dist: desk; extra == 'with_desk'"
+    side.company.wheels[0] = replace(LAMP_WHEEL, more_metadata=lines)
+    side.run(side.command("lamp[with-desk]"))
+    return _without_pip(side, side.command("lamp[with_desk]"), "desk 1.0 by public")
+
+
+@report(tool="own-pip")
+def marker_compares_the_kernel(side: Side) -> str:
+    """What pip makes of it depends on the machine: few kernels' releases are valid versions."""
+    markers = {"new": "platform_release >= '1.0'", "old": "platform_release < '1.0'"}
+    lines = tuple(f"Requires-Dist: {name}; {marker}" for name, marker in markers.items())
+    side.company.wheels[0] = replace(LAMP_WHEEL, more_metadata=lines)
+    side.company.wheels += (Wheel(name, "1.0", "company") for name in markers)
+    return _thrice(side)
+
+
+@report(tool="own-pip")
+def constraints_are_in_a_variable(side: Side) -> str:
+    side.company.wheels.append(Wheel("bulb", "2.0", "company"))
+    command = side.command()
+    command.append("project/constraints.txt", "bulb<2")
+    command.variables["PIP_CONSTRAINT"] = "constraints.txt"
+    return _without_pip(side, command, "bulb 1.0 by company")
+
+
+@report(tool="own-pip")
+def download_for_another_platform(side: Side) -> str:
+    """pip evaluates markers for the Python that runs it, whatever the options say."""
+    markers = {"plug": "sys_platform == 'win32'", "wick": "python_version < '3.9'"}
+    markers["cord"] = "python_version >= '3.9'"
+    lines = tuple(f"Requires-Dist: {name}; {marker}" for name, marker in markers.items())
+    side.company.wheels[0] = replace(LAMP_WHEEL, more_metadata=lines)
+    side.company.wheels += (Wheel(name, "1.0", "company") for name in markers)
+    target = ["--platform", "win_amd64", "--python-version", "3.8", "--only-binary", ":all:"]
+    words = ["download", "--dest", "../site/wheels", *target, "--index-url", side.url, "lamp"]
+    _without_pip(side, Command("own-pip", words))
+    assert side.is_dpip or f"wheels/{LAMP_FILE}" in side.outcomes[0].files
+    return "exit code 0"

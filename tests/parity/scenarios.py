@@ -427,24 +427,13 @@ def new_release_on_slow_index(side: Side) -> str:
     return NEW_LAMP
 
 
-_BACKEND = """
-import pathlib
-def build_wheel(folder, *_, **__):
-    pathlib.Path(folder, {name!r}).write_bytes({content!r})
-    return {name!r}
-"""
-
-
 @scenario(role="extra")
 def link_to_git(side: Side) -> str:
     repository = side.folder.parent / "lamp"
     if not repository.exists():
         repository.mkdir()
-        content = Wheel("lamp", "1.0", "git").content
-        (repository / "backend.py").write_text(_BACKEND.format(name=LAMP_FILE, content=content))
-        (repository / "pyproject.toml").write_text(
-            "[build-system]\nrequires = []\nbuild-backend = 'backend'\nbackend-path = ['.']\n"
-        )
+        for name, text in Wheel("lamp", "1.0", "git").sources.items():
+            (repository / name).write_text(text)
         for words in ("init", "add .", "commit -m lamp", "tag v1.0"):
             git = ["git", "-c", "user.name=me", "-c", "user.email=me@company.test", *words.split()]
             alone = {"PATH": side.variables()["PATH"]}

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from tests.parity import tools
 from tests.parity.cases import PIPS, Case
 from tests.parity.compare import Difference, Outcome
-from tests.parity.indexes import COMPANY_WHEELS, Gate, Index, public_index
+from tests.parity.indexes import COMPANY_WHEELS, Gate, Index, hash_and_size, public_index
 from tests.parity.network import COMPANY, LOOPBACK, PUBLIC, PUBLIC_FILES, STORE, Network
 from tests.parity.servers import DPIP, INDEX_PATHS, PATIENCE, Servers
 from tests.parity.tools import Command
@@ -208,6 +208,7 @@ class Side:
             venv.create(folder / "venv", symlinks=True)
             active = dict.fromkeys(("VIRTUAL_ENV", "UV_PROJECT_ENVIRONMENT"), str(folder / "venv"))
         self.network.requests = []
+        earlier_scripts = set(folder.glob("venv/bin/**/*"))
         variables = self.variables() | active | command.variables
         done = self._call([*words, *command.arguments], {k: v for k, v in variables.items() if v})
         if "dpip: no node" in done.stderr:
@@ -215,16 +216,18 @@ class Side:
         # It would pass for the same failure as the plain tool's, or for a known difference.
         if f'File "{DPIP}"' in done.stderr:
             raise RuntimeError(f"dpip crashed:\n{done.stderr[-1000:]}")
-        return self._outcome(done)
+        scripts = set(folder.glob("venv/bin/**/*")) - earlier_scripts
+        return self._outcome(done, [path for path in scripts if path.is_file()])
 
-    def _outcome(self, done: subprocess.CompletedProcess[str]) -> Outcome:
+    def _outcome(self, done: subprocess.CompletedProcess[str], scripts: list[Path]) -> Outcome:
         sites = [self.folder / "site", *self.folder.glob("venv/lib/*/site-packages")]
-        files = {
-            path.relative_to(site).as_posix(): _without_installer(path)
+        paths = {
+            path.relative_to(site).as_posix(): path
             for site in sites
             for path in site.rglob("*")
             if path.is_file() and path.suffix != ".pyc" and path.name != ".lock"
         }
+        paths |= {path.relative_to(self.folder).as_posix(): path for path in scripts}
         locks = [self.folder / "project" / name for name in tools.LOCKS]
         if self.case.server == "dpip":
             # The two servers have their files at different paths.
@@ -239,17 +242,24 @@ class Side:
         }
         return Outcome(
             done.returncode,
-            files,
+            {name: self._comparable(path, scripts) for name, path in paths.items()},
             b"".join(path.read_bytes() for path in locks if path.exists()),
             frozenset(credentials),
             done.stderr,
             tuple(f"{status} {x.method} {x.origin}{x.target} {x.login}" for x, status in seen),
+            modes={name: path.stat().st_mode for name, path in paths.items()},
         )
 
-
-def _without_installer(path: Path) -> bytes:
-    """Return the content of an installed file. What has installed it may differ."""
-    if path.name == "INSTALLER":
-        return b""
-    data = path.read_bytes()
-    return re.sub(rb"/INSTALLER,.*", b"", data) if path.name == "RECORD" else data
+    def _comparable(self, path: Path, scripts: list[Path]) -> bytes:
+        """Return the content of an installed file, without its installer and this side's folder."""
+        if path.name == "INSTALLER":
+            return b""
+        data = path.read_bytes()
+        if path in scripts:
+            return data.replace(bytes(self.folder), b"FOLDER")
+        if path.name == "RECORD":
+            # Scripts name the folder, so their hashes differ. A wrong hash stays, and shows.
+            for script in scripts:
+                data = data.replace(hash_and_size(script.read_bytes()).encode(), b"right")
+            return re.sub(rb"/INSTALLER,.*", b"", data)
+        return data

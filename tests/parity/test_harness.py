@@ -32,6 +32,7 @@ def kinds(*through: Outcome) -> set[str]:
         (replace(PLAIN, code=1), {"result"}),
         (replace(PLAIN, files={**PLAIN.files, "lamp.py": b"# forged"}), {"result"}),
         (replace(PLAIN, files={**PLAIN.files, "lamp/RECORD": b"b"}), {"result"}),
+        (replace(PLAIN, modes={"lamp.py": 0o755}), {"result"}),
         (replace(PLAIN, lock=b"lock\n"), {"lock"}),
         (replace(PLAIN, credentials=frozenset()), {"credentials"}),
         (replace(PLAIN, credentials=frozenset({LOGIN, ("store", LOGIN[1])})), {"credentials"}),
