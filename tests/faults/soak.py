@@ -42,8 +42,8 @@ from tests.faults.disks import LoopDisk
 from tests.faults.pip_client import BACKOFF, RETRIES, Failed, PipClient
 from tests.faults.upstream import KINDS, FaultyIndex
 from tests.isolation import leave_the_network
-from tests.node.nodes import NodeProcess, dpip
-from tests.node.uploading import token, upload
+from tests.node.nodes import NodeProcess, dpip_process
+from tests.node.uploading import upload
 from tests.simple.fixture_index import Archive, noise, wheel
 
 if sys.platform != "win32":
@@ -408,7 +408,11 @@ def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dic
         index.fail(*broken, under="/simple/", chance=options.faults, seed=options.seed)
         index.fail(*KINDS, under="/packages/", chance=options.faults, seed=options.seed)
         node.start()
-        secret = token(node.running)
+        # In a process of its own: whoever has opened a home keeps its lock file open until the end,
+        # and the disk could not be unmounted after a power cut.
+        made = dpip_process("private", "token", "add", "ci", DPIP_HOME=str(home))
+        made.check_returncode()
+        secret = made.stdout.strip()
         soak.began = time.monotonic()
         faults = Faults(node, disk, clock)
         for kind in {"full disk", "power cut", "clock jump"} - faults.kinds.keys():
@@ -433,7 +437,7 @@ def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dic
         if node.running.stop():
             summary["details"].append("the node did not stop properly")
             summary["uncured_failures"] += 1
-        checked = dpip("store", "verify", DPIP_HOME=str(home))
+        checked = dpip_process("store", "verify", DPIP_HOME=str(home))
         summary["verify"] = "clean" if checked.returncode == 0 else checked.stdout + checked.stderr
         return summary
 
