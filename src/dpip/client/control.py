@@ -61,7 +61,7 @@ from dpip.base.system.processes import (
     start_time,
 )
 from dpip.base.timeouts import Timeouts
-from dpip.client.ipc.admin import RESTART_HINT, Admin, connect, connect_to_anybody
+from dpip.client.ipc.admin import RESTART_HINT, Admin, connect, connect_without_proof
 from dpip.client.ipc.messages import request
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import (
@@ -633,7 +633,9 @@ def _get(
                 # its port never gets to see it.
                 connection = connect(url, token, timeout=timeout)
                 login = {"Authorization": f"Bearer {token}", **(headers or {})}
-        with request(connection or connect_to_anybody(url, timeout), url, path, login) as response:
+        with request(
+            connection or connect_without_proof(url, timeout), url, path, login
+        ) as response:
             found = response.json()
     except (OSError, ValueError) as error:
         raise NotRunning(f"{url} does not answer: {error}", hint=RESTART_HINT) from None

@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import contextlib
 import hmac
-import os
+import secrets
 import socket
 import threading
 from functools import cached_property
@@ -95,7 +95,7 @@ class Proxy(ProxyState):
         )  # fmt: skip
         self.certificate = certificate
         self._checks_user = checks_user
-        self._password = os.urandom(24).hex()
+        self._password = secrets.token_urlsafe(24)
         self._free_slots = threading.BoundedSemaphore(MAX_CONNECTIONS)
         """The connections that may still be accepted."""
         self._timeouts = Timeouts.from_environment()

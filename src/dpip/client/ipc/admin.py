@@ -113,7 +113,7 @@ def connect(
     With `pid`, it must be that process. Raises NotOurNode, and other kinds of OSError.
     """
     with contextlib.ExitStack() as unproved:
-        found = unproved.enter_context(connect_to_anybody(url, timeout or TIMEOUT))
+        found = unproved.enter_context(connect_without_proof(url, timeout or TIMEOUT))
         if require_proof(found, token) != pid and pid is not None:
             raise NotOurNode("the node has been replaced by another one")
         found.settimeout(timeout)
@@ -121,7 +121,7 @@ def connect(
     return found
 
 
-def connect_to_anybody(url: str, timeout: float) -> socket.socket:
+def connect_without_proof(url: str, timeout: float) -> socket.socket:
     """Return a connection to whoever listens at the URL of a node. Raises OSError."""
     parts = urlsplit(url)
     # A host that is given as text makes Python import its IDNA codec, even for an address.
@@ -133,7 +133,7 @@ def connect_to_anybody(url: str, timeout: float) -> socket.socket:
 
 
 def _is_listening(url: str) -> bool:
-    with contextlib.suppress(OSError), connect_to_anybody(url, 2.0):
+    with contextlib.suppress(OSError), connect_without_proof(url, 2.0):
         return True
     return False
 
