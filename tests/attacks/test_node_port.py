@@ -27,8 +27,8 @@ from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import RunningNode
 from dpip.client.ipc.relay_protocol import plan_headers
-from dpip.client.proxy import Proxy
-from dpip.client.proxy_state import NodeAccess
+from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
 
 pytestmark = pytest.mark.process
@@ -69,7 +69,7 @@ def impostor(real: AnyNode) -> Iterator[tuple[str, list[bytes]]]:
 def by_proxy(home: Path, url: str, method: str = "GET", target: str = INDEX) -> bool:
     certificate = certificate_for({"index.invalid"}, home / "test")
     access, settings = NodeAccess(url, Owner(home).token()), ToolSettings(ConnectionSettings())
-    with Proxy(access, [INDEX], certificate, settings) as proxy:
+    with in_threads(Proxy(access, [INDEX], certificate, settings)) as proxy:
         parts = urlsplit(proxy.url)
         headers = {"Proxy-Authorization": basic("dpip", parts.password or "")}
         headers |= {"Authorization": "Bearer of-the-tool", "Accept": "text/html"}

@@ -26,8 +26,8 @@ from dpip.base.http.credentials import basic
 from dpip.base.system.files import is_private, user_id
 from dpip.base.system.sockets import ClientSocket
 from dpip.client.certificates import certificate_for, trusted
-from dpip.client.proxy import Proxy
-from dpip.client.proxy_state import NodeAccess
+from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
 
 if sys.platform != "win32":
@@ -48,7 +48,7 @@ def other() -> Iterator[FixtureIndex]:
 def proxy(tmp_path: Path) -> Iterator[Proxy]:
     certificate = certificate_for({"index.invalid"}, tmp_path)
     node = NodeAccess("http://127.0.0.1:9", "token")
-    with Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings())) as found:
+    with in_threads(Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))) as found:
         yield found
 
 
@@ -101,21 +101,37 @@ def test_a_slow_client_without_the_password_loses_its_connection(tmp_path: Path)
     certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
     with (
         patch.dict(os.environ, expiring(proxy_request=0.2)),
-        Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings())) as proxy,
+        in_threads(Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))) as proxy,
         socket.create_connection(("127.0.0.1", urlsplit(proxy.url).port), timeout=0.02) as client,
         pytest.raises(ConnectionError),
     ):
         trickle(client)
 
 
+def test_no_tool_waits_for_a_proxy_that_cannot_load_its_libraries(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "dpip.client.proxy_server", None)
+    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
+    proxy = Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))
+    with (
+        socket.create_connection(("127.0.0.1", urlsplit(proxy.url).port), timeout=60) as client,
+        in_threads(proxy),
+        contextlib.suppress(ConnectionError),
+    ):
+        assert client.recv(1) == b""
+    (line,) = proxy.report.lines()
+    assert line.startswith("the proxy could not start: import of dpip.client.proxy_server")
+
+
 def test_clients_without_the_password_cannot_keep_all_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dpip.client.proxy.MAX_CONNECTIONS", 4)
+    monkeypatch.setattr("dpip.client.proxy_server.MAX_CONNECTIONS", 4)
     certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
     with contextlib.ExitStack() as stack:
         proxy = Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))
-        url = urlsplit(stack.enter_context(proxy).url)
+        url = urlsplit(stack.enter_context(in_threads(proxy)).url)
         for _ in range(12):
             stack.enter_context(socket.create_connection(("127.0.0.1", url.port)))
         assert asked(proxy, url.password or "", "CONNECT", "index.invalid:443") == 200
@@ -129,7 +145,7 @@ def test_a_low_limit_of_open_files_is_raised_once_the_tool_has_started(tmp_path:
         stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, before)
         resource.setrlimit(resource.RLIMIT_NOFILE, (256, before[1]))
         proxy = Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))
-        url = urlsplit(stack.enter_context(proxy).url)
+        url = urlsplit(stack.enter_context(in_threads(proxy)).url)
         assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == 256
         login = f"Proxy-Authorization: {basic('dpip', url.password or '')}"
         for _ in range(150):
@@ -145,7 +161,7 @@ def test_a_password_that_pip_shows_to_other_users_is_of_no_use_to_them(
 ) -> None:
     certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
     settings = ToolSettings(ConnectionSettings())
-    with Proxy(node, [INDEX], certificate, settings, checks_user=True) as proxy:
+    with in_threads(Proxy(node, [INDEX], certificate, settings, checks_user=True)) as proxy:
         password = urlsplit(proxy.url).password or ""
         assert asked(proxy, password, "CONNECT", "index.invalid:443") == 200
         stranger = ClientSocket(user_id() + 1, 0)
@@ -201,7 +217,7 @@ def test_an_upload_reaches_the_host_of_an_index(tmp_path: Path) -> None:
     node, body = NodeAccess("http://127.0.0.1:9", "token"), bytes(2**22)
     with Echo() as echo:
         echo.tls, index = hosts.trusted, echo.origin.replace("http:", "https:")
-        with Proxy(node, [index], certificate, settings) as proxy:
+        with in_threads(Proxy(node, [index], certificate, settings)) as proxy:
             url = urlsplit(proxy.url)
             client = http.client.HTTPSConnection("127.0.0.1", url.port, timeout=20, context=context)
             password = {"Proxy-Authorization": basic("dpip", url.password or "")}
@@ -247,10 +263,12 @@ def test_only_package_tools_reach_the_node(  # noqa: PLR0917
 ) -> None:
     """`process` is empty where the system does not tell whose connection it is."""
     found = [process.split()] if process else []
-    monkeypatch.setattr("dpip.client.proxy_state.client_commands", lambda *_: iter(found))
+    monkeypatch.setattr("dpip.client.proxy_connections.client_commands", lambda *_: iter(found))
     certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(NODE, "token")
     settings = ToolSettings(ConnectionSettings())
-    with Proxy(node, [INDEX], certificate, settings, expects_tools=expects_tools) as proxy:
+    with in_threads(
+        Proxy(node, [INDEX], certificate, settings, expects_tools=expects_tools)
+    ) as proxy:
         status = asked(proxy, urlsplit(proxy.url).password or "", "CONNECT", HOST, agent)
     # A tunnel fails at once, because there is no such host.
     assert status == (200 if is_tool else 502)

@@ -17,7 +17,7 @@ from dpip.base.http.credentials import basic
 from dpip.client import environment
 from dpip.client.certificates import certificate_for, trusted
 from dpip.client.environment import OUTSIDE, CommandNotFound, proxy_variables, run, through_node
-from dpip.client.proxy_state import NodeAccess
+from dpip.client.proxy import NodeAccess
 
 pytestmark = pytest.mark.process
 

@@ -25,8 +25,8 @@ from dpip.client.certificates import certificate_for, trusted
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.named_files import NamedFiles
-from dpip.client.proxy import Proxy
-from dpip.client.proxy_state import NodeAccess, ProxiedIndexes
+from dpip.client.proxy import NodeAccess, ProxiedIndexes, Proxy
+from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
 from dpip.node.relay.responses import _own_etag
 
@@ -94,9 +94,10 @@ class World:
         access = NodeAccess(self.node.url, Owner(self.node.home).token(), started)
         extra = {("https", host, 443): ProxiedIndexes([index], []) for host in (COMPANY, STORE)}
         context = ssl.create_default_context(cadata=trusted(bundle, certificate).decode())
-        with Proxy(
+        proxy = Proxy(
             access, [], certificate, settings, extra, has_rules=has_rules, named_files=named
-        ) as proxy:
+        )
+        with in_threads(proxy):
             yield Command(proxy, context)
 
 

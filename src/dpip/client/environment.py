@@ -35,9 +35,8 @@ from dpip.base.system.locks import try_lock
 from dpip.base.system.processes import is_in_foreground
 from dpip.base.system.programs import as_in_shell, find_program
 from dpip.client.certificates import DAY, HostCertificates, certificate_for, trusted
-from dpip.client.proxy import Proxy
+from dpip.client.proxy import OtherHosts, ProxiedIndexes, Proxy
 from dpip.client.proxy_process import serving
-from dpip.client.proxy_state import OtherHosts, ProxiedIndexes
 from dpip.client.tool_settings import tool_settings
 from dpip.home import disk_errors
 
@@ -48,8 +47,8 @@ if TYPE_CHECKING:
     from dpip.client.locked_hashes import LockedHashes
     from dpip.client.named_files import NamedFiles
     from dpip.client.project_indexes import NamedIndex
+    from dpip.client.proxy import NodeAccess, Origin
     from dpip.client.proxy_report import ProxyReport
-    from dpip.client.proxy_state import NodeAccess, Origin
     from dpip.client.tool_settings import ToolSettings
 
 OUTSIDE = "DPIP_OUTSIDE"

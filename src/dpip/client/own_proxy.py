@@ -26,9 +26,9 @@ from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.locked_hashes import LockedHashes
 from dpip.client.node_link import NodeLink
 from dpip.client.project_indexes import NamedIndex
-from dpip.client.proxy import Proxy
+from dpip.client.proxy import NodeAccess, OtherHosts, Proxy
+from dpip.client.proxy_process import in_threads
 from dpip.client.proxy_report import ProxyReport
-from dpip.client.proxy_state import NodeAccess, OtherHosts
 from dpip.client.tool_settings import ToolSettings
 from dpip.home import Home
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
     from dpip.client.ipc.process import RunningNode
     from dpip.client.locked_hashes import Pins
-    from dpip.client.proxy_state import Origin
+    from dpip.client.proxy import Origin
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
 
@@ -192,7 +192,7 @@ def own_proxy(
 
     _, proxy, remove_folder = in_new_folder(Home(node.settings.home.absolute()).tools, prepare)
     try:
-        with proxy:
+        with in_threads(proxy):
             running = OwnProxy(node, proxy)
             running.add_indexes(indexes, offline=offline)
             yield running

@@ -1,4 +1,4 @@
-"""What the proxy does with a connection, once `proxy.py` has chosen its way.
+"""What the proxy does with a connection, once `proxy_server.py` has chosen its way.
 
 Each connection has a thread that waits in system calls, so that a large file costs little Python.
 Bodies of responses are not parsed: a client sends nothing before it has the whole response, so data
@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import re
 import selectors
 import socket
 import ssl
@@ -19,6 +20,7 @@ from urllib.parse import unquote, urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import ONLY_CACHED, REDIRECTS, origin
+from dpip.base.system.sockets import client_commands
 from dpip.client.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
@@ -30,6 +32,7 @@ from dpip.client.ipc.relay_protocol import (
     WITHHELD_RELEASES,
     RelayContext,
 )
+from dpip.client.processes import package_tool
 from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.client.proxy_report import OWN_NODE, ProxyReport
 
@@ -37,7 +40,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.client.proxy_state import Origin, ProxyState
+    from dpip.client.proxy import Origin, Proxy
 
 HASHES_IN_HEADER = 100
 """The node refuses a much longer header."""
@@ -46,16 +49,33 @@ PIECE = 2**18
 """Bytes that are copied at once."""
 _FAILURES = (OSError, DpipError, http.client.HTTPException)
 _ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz", ".tar.bz2")
+_TOOL_AGENT = re.compile(rb"(?:pip|uv|poetry|pdm|unearth)/")
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
-def serve_plain(proxy: ProxyState, client: socket.socket, request: ProxiedRequest) -> None:
+def is_tool(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> bool:
+    """Return whether a request comes from a Python package tool."""
+    agent = request.header(b"user-agent")
+    if proxy.node.is_own_command or _TOOL_AGENT.match(agent):
+        return True
+    if request.is_from_git:
+        # Not by its process: poetry has a git client of its own.
+        return False
+    # Python's HTTP clients send no User-Agent with a CONNECT.
+    if commands := list(client_commands(client.getpeername(), client.getsockname(), proxy.url)):
+        return any(map(package_tool, commands))
+    # The process cannot be found, as on a system without a list of processes. A client that has
+    # named itself, such as curl, is still known to be no package tool.
+    return proxy.expects_tools and not agent
+
+
+def serve_plain(proxy: Proxy, client: socket.socket, request: ProxiedRequest) -> None:
     """Answer plain HTTP, as in `GET http://host/simple/flask/`. Each request names its host."""
     _Requests(proxy, client, None).serve(request)
 
 
 def serve_index(
-    proxy: ProxyState, client: socket.socket, place: Origin, context: ssl.SSLContext
+    proxy: Proxy, client: socket.socket, place: Origin, context: ssl.SSLContext
 ) -> None:
     """Answer in place of a host, with a certificate of the proxy's own."""
     client.sendall(CONNECTED)
@@ -77,7 +97,7 @@ def serve_index(
 
 
 def serve_tunnel(
-    proxy: ProxyState, client: socket.socket, place: Origin, request: ProxiedRequest
+    proxy: Proxy, client: socket.socket, place: Origin, request: ProxiedRequest
 ) -> None:
     """Copy the bytes between a client and a host, in both directions."""
     try:
@@ -99,7 +119,7 @@ class _Requests:
     `place` is the origin that the client is connected to; None if each request names its own.
     """
 
-    def __init__(self, proxy: ProxyState, client: socket.socket, place: Origin | None) -> None:
+    def __init__(self, proxy: Proxy, client: socket.socket, place: Origin | None) -> None:
         self._proxy = proxy
         self._client = client
         self._place = place
@@ -194,7 +214,7 @@ class _Requests:
         if not proxy.guards(place):
             return False
         if self._is_tool is None:
-            self._is_tool = proxy.is_tool(self._client, request)
+            self._is_tool = is_tool(proxy, self._client, request)
         return self._is_tool
 
     def _ask(
@@ -308,7 +328,7 @@ def _note(report: ProxyReport, host: str, response: ResponseStart) -> None:
 
 
 def _for_node(
-    proxy: ProxyState,
+    proxy: Proxy,
     place: Origin,
     path: str,
     request: ProxiedRequest,

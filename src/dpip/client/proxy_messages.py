@@ -1,9 +1,4 @@
-"""HTTP messages in the proxy: h11 parses their heads, and their bodies stay as they are.
-
-h11 is imported late, while the tool starts: one with nothing to do should not wait for it.
-"""
-
-# ruff: noqa: PLC0415
+"""HTTP messages in the proxy: h11 parses their heads, and their bodies stay as they are."""
 
 from __future__ import annotations
 
@@ -11,11 +6,11 @@ import re
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
+import h11
+
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Iterable
-
-    import h11
 
 Header = tuple[bytes, bytes]
 MAX_HEAD = 2**17
@@ -40,8 +35,6 @@ class ProxiedRequest:
 
         `timeout` is in seconds, for the whole head. Raises OSError and ValueError.
         """
-        import h11
-
         parser, began = h11.Connection(h11.SERVER, MAX_HEAD), time.monotonic()
         while (event := _next_event(parser)) is h11.NEED_DATA:
             if timeout is not None:
@@ -78,8 +71,6 @@ class ProxiedRequest:
         return b"\r\n".join([*lines, b"", self.body])
 
     def _parse_body(self) -> None:
-        import h11
-
         while isinstance(event := _next_event(self._parser), h11.Data):
             pass
         self.is_complete = isinstance(event, h11.EndOfMessage)
@@ -89,8 +80,6 @@ class ProxiedRequest:
 
 
 def _next_event(parser: h11.Connection) -> object:
-    import h11
-
     try:
         return parser.next_event()
     except h11.ProtocolError as error:
@@ -110,8 +99,6 @@ class ResponseStart(NamedTuple):
     @classmethod
     def read(cls, receive: Callable[[], bytes]) -> ResponseStart:
         """Call `receive` until the head is complete."""
-        import h11
-
         parser, data = h11.Connection(h11.CLIENT, MAX_HEAD), b""
         while piece := receive():
             data += piece

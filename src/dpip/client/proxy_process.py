@@ -57,7 +57,7 @@ def serving(proxy: Proxy, clean_up: Callable[[], None]) -> Iterator[None]:
                     channel.close()
                     os.close(held)
                     _detach()
-                    with proxy:
+                    with in_threads(proxy):
                         _wait_for_programs(proxy, far_end, watched)
                     clean_up()
                 finally:
@@ -68,7 +68,7 @@ def serving(proxy: Proxy, clean_up: Callable[[], None]) -> Iterator[None]:
             os.close(held)
             os.close(watched)
             far_end.close()
-            proxy.release_port()
+            proxy.listener.close()  # the port stays open in the other process
             try:
                 yield
             finally:
@@ -82,8 +82,30 @@ def serving(proxy: Proxy, clean_up: Callable[[], None]) -> Iterator[None]:
                     with contextlib.suppress(ChildProcessError):
                         os.waitpid(pid, 0)
         else:
-            with proxy:
+            with in_threads(proxy):
                 yield
+
+
+@contextlib.contextmanager
+def in_threads(proxy: Proxy) -> Iterator[Proxy]:
+    """Run a proxy in threads of this process, until the end of the block."""
+    with contextlib.closing(proxy):
+        threading.Thread(target=_serve, args=(proxy,), daemon=True).start()
+        yield proxy
+
+
+def _serve(proxy: Proxy) -> None:
+    # However this thread ends, no tool may be left waiting at the port.
+    with contextlib.closing(proxy):
+        try:
+            # Only here, so that its TLS and HTTP libraries are loaded while the tool starts.
+            from dpip.client.proxy_server import ProxyServer  # noqa: PLC0415
+
+            ProxyServer(proxy).run()
+        except (ImportError, OSError) as error:
+            # A short command may have ended already, and removed the certificate.
+            if not proxy.closed.is_set():
+                proxy.report.node_errors.add(f"the proxy could not start: {error}")
 
 
 def _last_words(channel: socket.socket) -> bytes:

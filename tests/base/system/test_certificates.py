@@ -22,8 +22,8 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.system.keychain import trusted_in_keychains
 from dpip.client.certificates import Authority, certificate_for, trusted
-from dpip.client.proxy import Proxy
-from dpip.client.proxy_state import NodeAccess
+from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
 
 HOST = "index.invalid"
@@ -54,7 +54,7 @@ def test_a_tool_that_leaves_after_the_handshake_is_named_and_gets_a_tunnel(tmp_p
     certificate, index = certificate_for({HOST}, tmp_path), f"https://{HOST}"
     context = ssl.create_default_context(cafile=certificate)
     settings = ToolSettings(ConnectionSettings())
-    with Proxy(NodeAccess(index, "token"), [index], certificate, settings) as proxy:
+    with in_threads(Proxy(NodeAccess(index, "token"), [index], certificate, settings)) as proxy:
         url = urlsplit(proxy.url)
         for _ in range(2):
             assert not proxy.report.rejected

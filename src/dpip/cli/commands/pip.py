@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     from dpip.client.named_files import NamedFiles
     from dpip.client.node_link import NodeLink
     from dpip.client.project_indexes import NamedIndex
+    from dpip.client.proxy import NodeAccess
     from dpip.client.proxy_report import ProxyReport
-    from dpip.client.proxy_state import NodeAccess
     from dpip.client.tool_settings import ToolSettings
     from dpip.settings import Settings
 
@@ -387,7 +387,7 @@ def _go_without_node_or_raise(loaded: Settings, error: DpipError, fallback: str)
 
 def _access_for(command: Sequence[str], link: NodeLink) -> NodeAccess:
     """Return how the proxy of a command reaches the node."""
-    from dpip.client.proxy_state import NodeAccess
+    from dpip.client.proxy import NodeAccess
 
     # For one run of `pip install`, a page that was confirmed after its start is current, however
     # often its builds ask. Any other command may run for hours, or upload a release and install it.
