@@ -58,25 +58,30 @@ def serving(proxy: Proxy, clean_up: Callable[[], None]) -> Iterator[None]:
                     os.close(held)
                     _detach()
                     with in_threads(proxy):
-                        _wait_for_programs(proxy, far_end, watched)
-                    clean_up()
+                        stays = _report_at_end(proxy, far_end)
+                        if stays:
+                            _wait_for_programs(proxy, watched)
+                    if stays:
+                        clean_up()
                 finally:
                     os._exit(0)
             inherited = fcntl.fcntl(
                 held, fcntl.F_DUPFD, min(_FIRST_DESCRIPTOR, os.sysconf("SC_OPEN_MAX") // 2)
             )
             os.close(held)
-            os.close(watched)
             far_end.close()
             proxy.listener.close()  # the port stays open in the other process
             try:
                 yield
             finally:
                 os.close(inherited)
-                answer = _last_words(channel)
-                if answer:
-                    proxy.report.add_encoded(answer[1:])
-                if answer.startswith(_STAYS):
+                # In the other process, this search would take turns with a thread that may still
+                # be loading libraries, and so last as long as that.
+                stays = _is_used(proxy, watched)
+                os.close(watched)
+                if report := _ask_for_report(channel, _STAYS if stays else _ENDS):
+                    proxy.report.add_encoded(report)
+                if report and stays:
                     stack.pop_all()
                 else:
                     with contextlib.suppress(ChildProcessError):
@@ -108,33 +113,38 @@ def _serve(proxy: Proxy) -> None:
                 proxy.report.node_errors.add(f"the proxy could not start: {error}")
 
 
-def _last_words(channel: socket.socket) -> bytes:
-    """Tell the proxy that the command has ended; return its answer, or nothing if it has died."""
+def _ask_for_report(channel: socket.socket, decision: bytes) -> bytes:
+    """Tell the proxy whether it stays; return its report, or nothing if it has died."""
     with channel, contextlib.suppress(OSError), channel.makefile("rb") as answer:
-        channel.shutdown(socket.SHUT_WR)
+        channel.sendall(decision)
         return answer.read()
     return b""
 
 
-def _wait_for_programs(proxy: Proxy, channel: socket.socket, watched: int) -> None:
-    """Send the report when the command has ended; return when no program may use the proxy."""
-
-    def is_used() -> bool:
-        with selectors.DefaultSelector() as selector:
-            # Nobody writes to the pipe: it becomes readable when the last program has closed it.
-            selector.register(watched, selectors.EVENT_READ)
-            return not selector.select(0) or any(started_with(proxy.url))
-
+def _report_at_end(proxy: Proxy, channel: socket.socket) -> bool:
+    """Send the report when the command has ended; return whether the proxy stays."""
     with channel:
-        channel.recv(1)
-        stays = is_used()
+        # If dpip was killed, nothing arrives, and its command may still run.
+        stays = channel.recv(1) != _ENDS
         with contextlib.suppress(OSError):
-            channel.sendall((_STAYS if stays else _ENDS) + proxy.report.encode())
+            channel.sendall(proxy.report.encode())
+    return stays
+
+
+def _wait_for_programs(proxy: Proxy, watched: int) -> None:
+    """Return when no program may use the proxy."""
     # A search can miss a program that is just forking, so it takes two in a row.
-    misses = 0 if stays else 2
+    misses = 0
     while misses < 2:
         time.sleep(CHECK_INTERVAL)
-        misses = 0 if is_used() else misses + 1
+        misses = 0 if _is_used(proxy, watched) else misses + 1
+
+
+def _is_used(proxy: Proxy, watched: int) -> bool:
+    with selectors.DefaultSelector() as selector:
+        # Nobody writes to the pipe: it becomes readable when the last program has closed it.
+        selector.register(watched, selectors.EVENT_READ)
+        return not selector.select(0) or any(started_with(proxy.url))
 
 
 def _detach() -> None:
