@@ -253,14 +253,15 @@ def _format_of(database: Path) -> int:
         return 0  # whoever opens it reports or repairs the damage
 
 
-def prepare(home: Path) -> None:
+def prepare(home: Path, *, checks_format: bool = True) -> None:
     """Create a home that only its owner can access and git ignores, or make an existing one so.
 
     A directory that has other files too, or is shared like /tmp, does not change. Whatever writes
     to a home calls this first. Raises HomeTooOld and HomeNotWritable.
     """
     try:
-        check_format(home)
+        if checks_format:
+            check_format(home)
         home.parent.mkdir(parents=True, exist_ok=True)
         home.mkdir(mode=0o700, exist_ok=True)
         is_shared = home.stat().st_mode & stat.S_ISVTX

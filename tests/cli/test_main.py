@@ -1,19 +1,24 @@
 from __future__ import annotations
 
 import json
+import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, node
 
 from dpip import __version__
+from dpip.base.system.processes import HAS_PROC
 from dpip.cli import main
 from dpip.cli.command_tree import TOP_LEVEL
 from dpip.cli.commands import pip
 
 pytestmark = pytest.mark.process
+
+SLOW_MODULES = "ast configparser dataclasses datetime http.client sqlite3 ssl"
 
 
 def test_version(capsys: pytest.CaptureFixture[str]) -> None:
@@ -145,15 +150,22 @@ def test_the_command_line_imports_nothing_heavy() -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_run_starts_its_command_without_the_slow_parts_of_the_standard_library() -> None:
-    """Together they took a quarter of the time that `dpip run` adds to a command."""
-    code = (
-        "import sys, dpip.cli.commands.pip, dpip.client.environment, dpip.client.node_link, "
-        "dpip.client.pip_bypasses, dpip.features.guard.tool_runs, dpip.features.team.status; "
-        "print(*{'ast','configparser','dataclasses','http.client','ssl'} & set(sys.modules))"
-    )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == []
+@pytest.mark.skipif(not HAS_PROC, reason="only a forked proxy has its libraries to itself")
+def test_run_does_without_the_slow_libraries(tmp_path: Path) -> None:
+    """A command with nothing to do would spend much of its time on importing them."""
+    (tmp_path / "pyproject.toml").write_text('[project]\nname = "app"\n')
+    (uv := tmp_path / "uv").symlink_to(shutil.which("true") or "")
+    code = "import sys; from dpip.cli.main import main; main(sys.argv[1:]); print(*sys.modules)"
+    bundles = dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), os.devnull)
+    environ = os.environ | bundles | {"DPIP_HOME": str(tmp_path / "home")}
+    environ["PIP_CONFIG_FILE"] = os.devnull
+    with node(tmp_path / "home", "--index-url", "http://127.0.0.1:9/simple/"):
+        # The first run makes a certificate.
+        for _ in range(2):
+            command = [sys.executable, "-c", code, "run", str(uv), "sync"]
+            loaded = subprocess.check_output(command, env=environ, cwd=tmp_path, text=True).split()
+    assert "dpip.client.proxy" in loaded
+    assert set(loaded) & set(SLOW_MODULES.split()) == set()
 
 
 def test_a_port_and_a_flag_are_read_without_msgspec() -> None:

@@ -16,7 +16,6 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import suppress
-from datetime import UTC, datetime
 from hashlib import sha256
 from ipaddress import ip_address, ip_network
 from pathlib import Path
@@ -176,6 +175,8 @@ class Authority:
     def _sign(
         self, owner: ec.EllipticCurvePrivateKey, subject: x509.Name, *extensions: x509.ExtensionType
     ) -> bytes:
+        from datetime import UTC, datetime
+
         from cryptography import x509
         from cryptography.hazmat.primitives import hashes, serialization
 

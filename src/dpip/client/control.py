@@ -302,7 +302,9 @@ def _as_user(home: Path) -> Iterator[bool]:
         has_others = True
         # A node also serves from a home that is full or read-only.
         with contextlib.suppress(OSError, HomeNotWritable):
-            prepare(home)
+            # A node with this code has checked the formats, for which SQLite would be loaded.
+            node = read_record(home)
+            prepare(home, checks_format=not (node and node.has_our_code()))
             folder.mkdir(exist_ok=True)
             while True:
                 try:

@@ -27,6 +27,7 @@ def code_state() -> str:
     return sha256(" ".join(map(state, _sources())).encode()).hexdigest()
 
 
+@functools.cache
 def code_digest() -> str:
     """Return a digest of the content of the source files."""
     digest = sha256()
