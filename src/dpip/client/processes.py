@@ -34,6 +34,12 @@ def package_tool(command: Sequence[str]) -> str:
     return name if _TOOLS.fullmatch(name) else ""
 
 
+def may_start(tool: str, command: Sequence[str]) -> bool:
+    """Return whether a command is a package tool, or may run it, as any script can."""
+    runs_others = "run" in command or any(PurePath(word).stem == "uvx" for word in command[:3])
+    return runs_others or package_tool(command) in {"", tool}
+
+
 def _script(arguments: Iterator[str]) -> str:
     """Return the script or the package that Python runs with these arguments."""
     for word in arguments:

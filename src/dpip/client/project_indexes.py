@@ -9,14 +9,13 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import platformdirs
-
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import settings_on
 from dpip.base.http.urls import index_root
-from dpip.base.system.places import uv_configuration
+from dpip.base.system.places import pdm_configuration, uv_configuration
 from dpip.client.command_files import option_values, project_folder, project_texts, read_files
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
+from dpip.client.processes import may_start
 from dpip.resolver.project_files import (
     TABLES,
     ProjectFiles,
@@ -94,8 +93,7 @@ def find_links(command: Sequence[str], folder: Path, environ: Mapping[str, str])
 
 def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[dict[str, Any]]:
     """Yield the tables of indexes in pdm's own configuration."""
-    user = environ.get("PDM_CONFIG_FILE") or platformdirs.user_config_path("pdm") / "config.toml"
-    for path in (Path(user), folder / "pdm.toml"):
+    for path in (pdm_configuration(environ), folder / "pdm.toml"):
         default = table(read_toml(path), "pypi")
         yield from (each for each in (default, *default.values()) if isinstance(each, dict))
 
@@ -137,8 +135,9 @@ def _configured(
     yield from user_indexes(folder, environ)
     project = project_folder(command, folder)
     yield from project_indexes(project)
-    for source in pdm_sources(project, environ):
-        yield NamedIndex(str(source.get("url")), "pdm", not source.get("include_packages"))
+    if may_start("pdm", command):
+        for source in pdm_sources(project, environ):
+            yield NamedIndex(str(source.get("url")), "pdm", not source.get("include_packages"))
     for option, value in _OPTION.findall(" ".join(command)):
         for url in _URL.findall(value):
             yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)

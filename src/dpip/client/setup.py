@@ -30,8 +30,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-import platformdirs
-
 from dpip.base import output
 from dpip.base.config_lines import add, add_line, add_more, is_changed, restore
 from dpip.base.errors import UsageError
@@ -45,7 +43,7 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.system.places import PIP_FILE, environment_program
+from dpip.base.system.places import PIP_FILE, environment_program, poetry_folder
 from dpip.base.system.programs import find_program
 from dpip.client import shell_files
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
@@ -444,8 +442,7 @@ def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
 
 def poetry_file(environ: Mapping[str, str]) -> Path:
     """Return the configuration file of poetry."""
-    place = platformdirs.user_config_dir("pypoetry", appauthor=False, roaming=True)
-    return Path(environ.get("POETRY_CONFIG_DIR") or place, "config.toml")
+    return poetry_folder(environ) / "config.toml"
 
 
 def has_mirror_plugin(program: Path) -> bool:

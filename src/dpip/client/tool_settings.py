@@ -14,12 +14,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
 
-import platformdirs
-
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import connection_settings, settings_on
+from dpip.base.system.places import poetry_folder
 from dpip.client.command_files import option_values, project_folder, read_files
-from dpip.client.processes import package_tool
+from dpip.client.processes import may_start, package_tool
 from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents
 from dpip.resolver.project_files import ProjectFiles, script_metadata
 
@@ -88,10 +87,7 @@ def has_own_certificates(command: Sequence[str], environ: Mapping[str, str]) -> 
         return True
     tools = {Path(word).stem for word in command[:3]}
     if "poetry" in tools:
-        folder = environ.get("POETRY_CONFIG_DIR") or platformdirs.user_config_dir(
-            "pypoetry", appauthor=False, roaming=True
-        )
-        return bool(table(read_toml(Path(folder, "auth.toml")), "certificates"))
+        return bool(table(read_toml(poetry_folder(environ) / "auth.toml"), "certificates"))
     sources = pdm_sources(Path.cwd(), environ) if "pdm" in tools else ()
     return any({"client_cert", "ca_certs"} & source.keys() for source in sources)
 
@@ -106,7 +102,7 @@ def own_proxy(
         with contextlib.suppress(UsageError):
             if _PROXY_VARIABLE.search(ProjectFiles().text(path)):
                 return tool, path
-    if not may_start_uv(command):
+    if not may_start("uv", command):
         return None
     own = _words_of_uv(command)
     names = [word.partition("=")[0] for word in own if word.startswith("--")]
@@ -193,11 +189,6 @@ def settings_in_scripts(
             metadata = script_metadata(ProjectFiles().text(path), path.name)
             documents[path] = table(metadata.data, "tool", "uv")
     return documents
-
-
-def may_start_uv(command: Sequence[str]) -> bool:
-    """Return whether a command is uv, or may run it, as any script can."""
-    return package_tool(command) in {"", "uv"} or "run" in command
 
 
 def without_cert_option(command: Sequence[str]) -> tuple[list[str], dict[str, str]]:

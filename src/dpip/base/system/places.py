@@ -1,4 +1,4 @@
-"""Where dpip, pip and uv keep their files, as their manuals say."""
+"""Where dpip and package tools keep their files, as their manuals say."""
 
 from __future__ import annotations
 
@@ -63,6 +63,23 @@ def uv_configuration(environ: Mapping[str, str], *, for_all_users: bool) -> Path
     folders = [_program_data(environ)] if _IS_WINDOWS else shared
     found = [folder / "uv" / "uv.toml" for folder in folders]
     return next((path for path in found if path.is_file()), found[-1])
+
+
+def pdm_configuration(environ: Mapping[str, str]) -> Path:
+    """Return the configuration file of pdm for this user."""
+    import platformdirs
+
+    return Path(
+        environ.get("PDM_CONFIG_FILE") or platformdirs.user_config_path("pdm") / "config.toml"
+    )
+
+
+def poetry_folder(environ: Mapping[str, str]) -> Path:
+    """Return the folder with the configuration of poetry for this user."""
+    import platformdirs
+
+    usual = platformdirs.user_config_dir("pypoetry", appauthor=False, roaming=True)
+    return Path(environ.get("POETRY_CONFIG_DIR") or usual)
 
 
 def shell_startup_files(environ: Mapping[str, str], *, for_all_users: bool) -> list[Path]:

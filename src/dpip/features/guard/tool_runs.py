@@ -21,7 +21,7 @@ from dpip.base.errors import DpipError
 from dpip.client import control
 from dpip.client.command_files import hashes_in_locks
 from dpip.client.ipc.admin import Admin
-from dpip.client.tool_settings import may_start_uv
+from dpip.client.processes import may_start
 from dpip.client.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
 
@@ -39,7 +39,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     if run.direct_indexes:
         _warn_unguarded(run.settings, sorted(run.direct_indexes))
     command, home, since = run.command, run.settings.home, time.time()
-    caches = caches_of_command(command, Path.cwd(), os.environ) if may_start_uv(command) else []
+    caches = caches_of_command(command, Path.cwd(), os.environ) if may_start("uv", command) else []
     checked = None
     if run.has_rules:
         from dpip.features.guard.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed

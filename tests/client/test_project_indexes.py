@@ -1,0 +1,35 @@
+"""Which files are read for the indexes of a command."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from dpip.client.project_indexes import extra_indexes
+
+INDEX = "https://index.example/simple/"
+
+
+def found(command: str, folder: Path) -> list[str]:
+    environ = {"PIP_CONFIG_FILE": os.devnull, "XDG_CONFIG_HOME": str(folder)}
+    return [index.url for index in extra_indexes(command.split(), folder, environ, ())]
+
+
+@pytest.mark.parametrize(
+    ("command", "may_start_pdm"),
+    [
+        ("pdm sync", True),
+        ("make install", True),
+        ("uv run make", True),
+        ("uvx pdm sync", True),
+        ("uv sync", False),
+        ("pip install lamp", False),
+    ],
+)
+def test_the_indexes_of_pdm_count_if_the_command_may_start_it(
+    tmp_path: Path, command: str, may_start_pdm: bool
+) -> None:
+    (tmp_path / "pdm.toml").write_text(f'[pypi.company]\nurl = "{INDEX}"\n')
+    assert (INDEX in found(command, tmp_path)) == may_start_pdm
