@@ -18,7 +18,7 @@ from dpip.cli.commands import pip
 
 pytestmark = pytest.mark.process
 
-SLOW_MODULES = "ast configparser dataclasses datetime http.client platformdirs sqlite3 ssl"
+SLOW_MODULES = "ast configparser dataclasses datetime http.client platformdirs sqlite3 ssl tomllib"
 
 
 def test_version(capsys: pytest.CaptureFixture[str]) -> None:

@@ -33,3 +33,17 @@ def test_the_indexes_of_pdm_count_if_the_command_may_start_it(
 ) -> None:
     (tmp_path / "pdm.toml").write_text(f'[pypi.company]\nurl = "{INDEX}"\n')
     assert (INDEX in found(command, tmp_path)) == may_start_pdm
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '[[tool.uv.index]]\nurl = "URL"',
+        '[[tool."\\u0075v".index]]\nurl = "URL"',
+        'tool = { poetry = { source = [{ url = "URL" }] } }',
+        '[tool]\npdm.source = [{ url = "URL" }]',
+    ],
+)
+def test_the_table_of_a_tool_is_found_however_it_is_spelled(tmp_path: Path, text: str) -> None:
+    (tmp_path / "pyproject.toml").write_text(text.replace("URL", INDEX))
+    assert INDEX in found("uv sync", tmp_path)

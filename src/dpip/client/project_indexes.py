@@ -39,6 +39,8 @@ _VARIABLES = (
 )
 _PIP_OPTIONS = ("index-url", "extra-index-url")
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
+_TOOL_KEY = re.compile(r"\b(?:uv|poetry|pdm)\b|\\[uUx]")
+"""The key of a table of a package tool, or an escape with which it may be spelled."""
 _OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
 
 
@@ -165,21 +167,20 @@ def _declared(document: TomlDocument, kind: str) -> Iterator[NamedIndex]:
 
 def project_indexes(folder: Path) -> Iterator[NamedIndex]:
     """Yield the indexes for a folder, from the nearest project above it and from its workspace."""
-    files, is_member = ProjectFiles(), False
+    is_member = False
     for parent in (folder, *folder.parents):
         found: list[NamedIndex] = []
-        is_root = False
+        is_root = "workspace" in uv_table(parent)
         for name in TABLES:
-            # The tools report invalid files themselves.
-            with suppress(UsageError):
-                document = files.document(parent / name)
-                is_root |= document.find("tool", "uv", "workspace") is not None
-                found += _declared(document, name)
+            if document := _tool_document(parent / name):
+                # The tools report invalid files themselves.
+                with suppress(UsageError):
+                    found += _declared(document, name)
         if is_root or not is_member:
             yield from found
         if is_root:
             return
-        is_member = is_member or bool(found) or parent / "pyproject.toml" in files.texts
+        is_member = is_member or bool(found) or os.path.isfile(parent / "pyproject.toml")  # noqa: PTH113
 
 
 def uv_file(scope: str, folder: Path, environ: Mapping[str, str]) -> Path:
@@ -195,9 +196,8 @@ def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[st
         return {Path(named): read_toml(Path(named))}
     found: dict[Path, dict[str, Any]] = {}
     for parent in (folder, *folder.parents):
-        project = parent / "pyproject.toml"
         found |= {parent / "uv.toml": read_toml(parent / "uv.toml")}
-        found |= {project: table(read_toml(project), "tool", "uv")}
+        found |= {parent / "pyproject.toml": uv_table(parent)}
         if any(found.values()):
             break
     for scope in ("user", "global"):
@@ -206,19 +206,37 @@ def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[st
     return found
 
 
+def uv_table(folder: Path) -> dict[str, Any]:
+    """Return `tool.uv` of the pyproject.toml in a folder, as `read_toml` does."""
+    document = _tool_document(folder / "pyproject.toml")
+    return table(document and document.data, "tool", "uv")
+
+
 def read_toml(path: Path) -> dict[str, Any]:
     """Return the contents of a TOML file, not to be changed; empty if it cannot be read."""
-    try:
-        return _parsed(ProjectFiles().text(path)) if os.path.lexists(path) else {}
-    except UsageError:
-        # The tools report invalid files themselves.
-        return {}
+    return document.data if (document := _parsed(_text(path))) else {}
+
+
+def _tool_document(path: Path) -> TomlDocument | None:
+    """Return a TOML file, unless it is invalid or certain to have no settings of a package tool."""
+    text = _text(path)
+    # Loading the parser takes longer than reading all files of a command.
+    return None if path.name == "pyproject.toml" and not _TOOL_KEY.search(text) else _parsed(text)
+
+
+def _text(path: Path) -> str:
+    # The tools report unreadable and invalid files themselves.
+    with suppress(UsageError):
+        return ProjectFiles().text(path) if os.path.lexists(path) else ""
+    return ""
 
 
 @lru_cache(16)
-def _parsed(text: str) -> dict[str, Any]:
+def _parsed(text: str) -> TomlDocument | None:
     # A command looks into a pyproject.toml a dozen times before it starts its tool.
-    return TomlDocument(text, "").data
+    with suppress(UsageError):
+        return TomlDocument(text, "") if text else None
+    return None
 
 
 def table(found: Any, *keys: str) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from dpip.base.http.pip_config import connection_settings, settings_on
 from dpip.base.system.places import poetry_folder
 from dpip.client.command_files import option_values, project_folder, read_files
 from dpip.client.processes import may_start, package_tool
-from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents
+from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents, uv_table
 from dpip.resolver.project_files import ProjectFiles, script_metadata
 
 if TYPE_CHECKING:
@@ -174,7 +174,7 @@ def settings_of_uv(
     project = Path(os.path.normpath(working / named("--project", "UV_PROJECT")))
     for parent in project.parents:
         # The members of a workspace have the settings of its root.
-        if "workspace" in table(read_toml(parent / "pyproject.toml"), "tool", "uv"):
+        if "workspace" in uv_table(parent):
             return uv_documents(project, environ) | uv_documents(parent, environ)
     return uv_documents(project, environ)
 

@@ -7,7 +7,6 @@ brackets, commas and keys, which is enough to tell where each value begins.
 from __future__ import annotations
 
 import re
-import tomllib
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -44,6 +43,8 @@ class TomlDocument:
     """A parsed TOML text. `name` is that of its file, for messages. Raises BadProject."""
 
     def __init__(self, text: str, name: str) -> None:
+        import tomllib  # noqa: PLC0415 - slow, and each install imports this module
+
         self.name = name
         self._text = text
         try:
