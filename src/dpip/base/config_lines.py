@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 ADDED = "# Added by `dpip setup` until `dpip setup --undo`: "
 REPLACED = "# Replaced by `dpip setup`: "
-_LINE = re.compile(r"[^\n]*\n|[^\n]+")
-_KEY = re.compile(r"(?:--)?([\w.-]+)\s*[=:]")
+_LINE = r"[^\n]*\n|[^\n]+"
+_KEY = r"(?:--)?([\w.-]+)\s*[=:]"
 
 
 def add(text: str, section: str, values: Mapping[str, str]) -> str:
@@ -37,7 +37,7 @@ def add(text: str, section: str, values: Mapping[str, str]) -> str:
 
 def add_more(text: str, section: str, values: Mapping[str, str]) -> str:
     """Like `add`, but keep what was added to other sections."""
-    lines = _LINE.findall(text)
+    lines = re.findall(_LINE, text)
     new = [f"{key} = {value}" for key, value in values.items()]
     start = end = 0
     if section:
@@ -71,7 +71,7 @@ def append(text: str, lines: list[str]) -> str:
 
 def restore(text: str) -> str:
     """Return the text as it was before `add`, with all other changes since."""
-    lines, kept = _LINE.findall(text), list[str]()
+    lines, kept = re.findall(_LINE, text), list[str]()
     edited: set[str] = set()
     restoring = True
     while lines:
@@ -99,7 +99,7 @@ def restore(text: str) -> str:
 
 def is_changed(text: str) -> bool:
     """Return whether `dpip setup` has changed this text."""
-    return any(line.startswith((ADDED, REPLACED)) for line in _LINE.findall(text))
+    return any(line.startswith((ADDED, REPLACED)) for line in re.findall(_LINE, text))
 
 
 def _marked(lines: list[str]) -> str:
@@ -126,5 +126,5 @@ def _continues(line: str) -> bool:
 
 
 def _key(line: str) -> str:
-    found = _KEY.match(line)
+    found = re.match(_KEY, line)
     return found[1].lower().replace("_", "-") if found else ""

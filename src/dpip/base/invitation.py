@@ -10,10 +10,9 @@ from typing import NamedTuple
 
 from dpip.base.errors import UsageError
 
-_FORM = re.compile(
-    r"(https?://)([0-9a-f]{64}):(dpip-[\w-]{43})@"
-    r"((?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?(?:/[\w.~%-]+)*)/?",
-    re.ASCII,
+_FORM = (
+    r"(?a)(https?://)([0-9a-f]{64}):(dpip-[\w-]{43})@"
+    r"((?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?(?:/[\w.~%-]+)*)/?"
 )
 
 
@@ -31,7 +30,7 @@ class Invitation(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> Invitation:
         """Read an invitation. Raises UsageError, which does not repeat the text."""
-        found = _FORM.fullmatch(text.strip())
+        found = re.fullmatch(_FORM, text.strip())
         if found is None or int(found[5] or 0) > 65535:
             hint = "copy the whole line that `dpip invite` prints on the team's node"
             raise UsageError("this is not an invitation to a team", hint=hint)

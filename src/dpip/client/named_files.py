@@ -6,8 +6,8 @@ need not read the page of its project (`node/relay/files.py`). It also says whic
 they are requirements themselves, and no index speaks for them (`node/relay/direct_urls.py`).
 
 The texts are searched, not parsed: this runs before every install, and a lock file may have
-megabytes. So each pattern for those begins with a literal. A file that is missed is merely found
-by its page, or left to its host.
+megabytes. So each pattern for those begins with a literal, and none is compiled before it is used.
+A file that is missed is merely found by its page, or left to its host.
 
 The texts may be a stranger's. A pattern that reads far ahead therefore matches even if it finds
 nothing there, with an empty group: otherwise it would read the same text again from the next start.
@@ -36,34 +36,32 @@ if TYPE_CHECKING:
 MAX_LINK_PAGES = 32
 _QUOTED = r'"(https?://[^"]+)"'
 _HASH = r"([0-9a-f]{64})"
-_IN_LOCK = re.compile(rf'url = {_QUOTED},\s*hash = "sha256:{_HASH}"')
+_IN_LOCK = rf'url = {_QUOTED},\s*hash = "sha256:{_HASH}"'
 """An entry of uv.lock, or of pdm.lock with static URLs."""
-_IN_PYLOCK = re.compile(
+_IN_PYLOCK = (
     rf"url = {_QUOTED}[^{{}}\[]*+"
     rf'(?:(?:\{{|\[packages\.\w+\.hashes\])[^{{}}\[]*?sha256 = "{_HASH}")?'
 )
 """uv writes the hashes of a file into an inline table, pip into one of their own."""
 _DIRECT_IN_LOCK = (
-    re.compile(rf"source = \{{ url = {_QUOTED}"),  # uv.lock
-    re.compile(rf"archive = \{{ ?url = {_QUOTED}"),  # pylock.toml by uv
-    re.compile(rf"\[packages\.archive\]\s*url = {_QUOTED}"),  # pylock.toml by pip
-    re.compile(rf'type = "url"\s*url = {_QUOTED}'),  # poetry.lock
+    rf"source = \{{ url = {_QUOTED}",  # uv.lock
+    rf"archive = \{{ ?url = {_QUOTED}",  # pylock.toml by uv
+    rf"\[packages\.archive\]\s*url = {_QUOTED}",  # pylock.toml by pip
+    rf'type = "url"\s*url = {_QUOTED}',  # poetry.lock
 )
-_DIRECT_IN_PDM_LOCK = re.compile(rf"\nurl = {_QUOTED}")
-_DIRECT_IN_PIPFILE_LOCK = re.compile(rf'"file": {_QUOTED}([^{{}}]*)')
+_DIRECT_IN_PDM_LOCK = rf"\nurl = {_QUOTED}"
+_DIRECT_IN_PIPFILE_LOCK = rf'"file": {_QUOTED}([^{{}}]*)'
 
 _ARCHIVE = r"\.(?:whl|zip|tar|tar\.gz|tgz|tar\.bz2|tar\.xz)"
 _PLAIN_URL = r"""https?://[^\s"'#?;]+"""
-_ARCHIVE_URL = re.compile(rf"""{_PLAIN_URL}{_ARCHIVE}(?:[?#][^\s"']*)?(?![\w./-])""")
-_ARCHIVE_IN_TEXT = re.compile(f"({_ARCHIVE_URL.pattern})|{_PLAIN_URL}")
-_AFTER_NAME = re.compile(r"""[\w\]] *@ *(https?://[^\s"']+)""")
+_ARCHIVE_URL = rf"""{_PLAIN_URL}{_ARCHIVE}(?:[?#][^\s"']*)?(?![\w./-])"""
+_ARCHIVE_IN_TEXT = f"({_ARCHIVE_URL})|{_PLAIN_URL}"
+_AFTER_NAME = r"""[\w\]] *@ *(https?://[^\s"']+)"""
 """After a name, any URL is that of an archive: `lamp @ https://forge.example/lamp/tarball/main`."""
-_IN_FRAGMENT = re.compile(r"[#&]sha256=([0-9a-fA-F]{64})")
-_HASH_OPTION = re.compile(r"--hash[= ]+sha256:([0-9a-fA-F]{64})")
-_VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
-_SCRIPT_METADATA = re.compile(
-    r"^# /// script[ \t\r]*$(?:(.*?)^# ///[ \t\r]*$|.*)", re.MULTILINE | re.DOTALL
-)
+_IN_FRAGMENT = r"[#&]sha256=([0-9a-fA-F]{64})"
+_HASH_OPTION = r"--hash[= ]+sha256:([0-9a-fA-F]{64})"
+_VARIABLE = r"\$\{([A-Z0-9_]+)\}"
+_SCRIPT_METADATA = r"(?ms)^# /// script[ \t\r]*$(?:(.*?)^# ///[ \t\r]*$|.*)"
 _RENEWS_LOCK = frozenset(
     {"lock", "update", "-U", "-P", "--upgrade", "--upgrade-package"}
     | {"--refresh", "--refresh-package"}
@@ -127,13 +125,13 @@ class NamedFiles:
 
     def add_direct(self, url: str, sha256: str = "") -> None:
         """Add the URL of a requirement. The hash in its fragment comes before `sha256`."""
-        in_fragment = _IN_FRAGMENT.search(url)
+        in_fragment = re.search(_IN_FRAGMENT, url)
         self.add(url, (in_fragment[1] if in_fragment else sha256).lower(), is_direct=True)
 
     def add_link_pages(self, places: Iterable[str]) -> None:
         """Add the values of `--find-links`, as far as they are URLs."""
         for place in filter(index_root, places):
-            if _ARCHIVE_URL.fullmatch(place):
+            if re.fullmatch(_ARCHIVE_URL, place):
                 self.add_direct(place)
             # A query may be a secret, and a stored page has its URL.
             elif "?" not in place and len(self.link_pages) < MAX_LINK_PAGES:
@@ -163,7 +161,9 @@ def named_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]
     if _RENEWS_LOCK.isdisjoint(word.partition("=")[0] for word in command):
         for text in locks:
             _add_lock(found, text)
-    scripts = (each for text in _texts(files.scripts) for each in _SCRIPT_METADATA.findall(text))
+    scripts = (
+        each for text in _texts(files.scripts) for each in re.findall(_SCRIPT_METADATA, text)
+    )
     for text in (*_projects(command, folder), *scripts):
         for url in _urls_in(text):
             # The lock file has the hashes that its project leaves out.
@@ -215,21 +215,21 @@ def _texts(paths: Iterable[Path]) -> Iterator[str]:
 
 
 def _add_lock(found: NamedFiles, text: str) -> None:
-    entries = (_IN_PYLOCK if "[[packages]]" in text else _IN_LOCK).findall(text)
+    entries = re.findall(_IN_PYLOCK if "[[packages]]" in text else _IN_LOCK, text)
     found.add_locked([(url, sha256) for url, sha256 in entries if sha256])
     is_of_pdm = "\ncontent_hash = " in text
     for pattern in (_DIRECT_IN_PDM_LOCK,) if is_of_pdm else _DIRECT_IN_LOCK:
-        for package in text.split("[[package") if pattern.search(text) else ():
-            if urls := pattern.findall(package):
+        for package in text.split("[[package") if re.search(pattern, text) else ():
+            if urls := re.findall(pattern, package):
                 _add_direct(found, urls, hashes_in(package))
-    for url, fields in _DIRECT_IN_PIPFILE_LOCK.findall(text):
+    for url, fields in re.findall(_DIRECT_IN_PIPFILE_LOCK, text):
         _add_direct(found, [url], hashes_in(fields))
 
 
 def _add_requirements(found: NamedFiles, text: str, environ: Mapping[str, str]) -> None:
     for written in text.replace("\\\n", " ").splitlines() if "://" in text else ():
-        line = _VARIABLE.sub(lambda name: environ.get(name[1], name[0]), written)
-        _add_direct(found, _urls_in(line), set(_HASH_OPTION.findall(line)))
+        line = re.sub(_VARIABLE, lambda name: environ.get(name[1], name[0]), written)
+        _add_direct(found, _urls_in(line), set(re.findall(_HASH_OPTION, line)))
 
 
 def _add_direct(found: NamedFiles, urls: Iterable[str], hashes: set[str]) -> None:
@@ -241,6 +241,8 @@ def _add_direct(found: NamedFiles, urls: Iterable[str], hashes: set[str]) -> Non
 
 def _urls_in(text: str) -> list[str]:
     """Return the URLs of the archives in a text, with their fragments."""
+    if "://" not in text:
+        return []  # as for most projects, which then need neither pattern
     # uv allows the semicolon of a marker directly after a URL.
-    urls = *_ARCHIVE_IN_TEXT.findall(text), *_AFTER_NAME.findall(text)
+    urls = *re.findall(_ARCHIVE_IN_TEXT, text), *re.findall(_AFTER_NAME, text)
     return [url.rstrip(";") for url in urls if url]

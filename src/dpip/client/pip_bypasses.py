@@ -67,7 +67,7 @@ _LOCAL_COMMANDS = frozenset(
     {"cache", "check", "completion", "config", "freeze", "hash", "inspect", "show", "uninstall"}
 )
 """These ask no index, whatever their options are."""
-_SUBSTITUTION = re.compile(r"\$\(([^()]*)\)|`([^`]*)`")
+_SUBSTITUTION = r"\$\(([^()]*)\)|`([^`]*)`"
 _HANDLED = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
 """dpip replaces the first, and reads the file of the second."""
 _FALSE = frozenset({"0", "n", "no", "f", "false", "off"})
@@ -159,7 +159,7 @@ def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
 
 def _shell_commands(text: str) -> list[list[str]]:
     """Return the commands that a word has for a shell."""
-    if inner := _SUBSTITUTION.search(text):
+    if inner := re.search(_SUBSTITUTION, text):
         # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
         outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"
         return _shell_commands(outer) + _shell_commands(inner[1] or inner[2] or "")

@@ -14,7 +14,7 @@ _PYTHON = re.compile(r"python|pypy|graalpy", re.IGNORECASE)
 """A part of the name: it is `Python` on macOS, and there are `pythonw` and `platform-python`."""
 _STARTERS = frozenset({"safe_path.py", "__pip-runner__.py"})
 """The scripts with which dpip and pip start pip, in a Python of any name."""
-_IMPORT_OF_PIP = re.compile(r"""\b(?:import|from)\s+pip\b|run_module\(\s*['"]pip['"]""")
+_IMPORT_OF_PIP = r"""\b(?:import|from)\s+pip\b|run_module\(\s*['"]pip['"]"""
 _SCRIPTS = {"__pip-runner__": "pip", "get-pip": "pip", "piptools": "pip-compile", "uvx": "uv"}
 
 
@@ -49,7 +49,7 @@ def _script(arguments: Iterator[str]) -> str:
             value = found[2] or next(arguments, "")
             if found[1] == "m":
                 return value.partition(".")[0]
-            return "pip" if _IMPORT_OF_PIP.search(value) else ""
+            return "pip" if re.search(_IMPORT_OF_PIP, value) else ""
         elif not word.startswith("-") and PurePath(word).name != "safe_path.py":
             # That script takes `-m` and `-c`, as Python does.
             return word

@@ -34,7 +34,7 @@ _NEED_ENVIRONMENT = frozenset(
 )
 _NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"})
 """Options with which these commands leave the environment alone."""
-_VERSION = re.compile(r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b")
+_VERSION = r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 """The version of Python in pyvenv.cfg, or in the name of one of conda's records."""
 
 
@@ -186,7 +186,7 @@ def _recorded_version(folder: Path) -> str:
         if (config := folder / "pyvenv.cfg").is_file():
             with config.open(encoding="utf-8", errors="replace") as file:
                 names = file.read(2**16)
-    if found := _VERSION.search(names):
+    if found := re.search(_VERSION, names):
         return found[1]
     hint = "activate it, or use --python-version"
     raise NoEnvironment(f"{folder} does not say which version of Python it has", hint=hint)

@@ -31,7 +31,7 @@ _TIMEOUTS = (
     *("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT", "UV_HTTP_TIMEOUT"),
     *("POETRY_REQUESTS_TIMEOUT", "PDM_REQUEST_TIMEOUT"),
 )
-_PROXY_VARIABLE = re.compile(r"(?im)^\s*(?:export\s+)?(?:https?|no|pip)_proxy\s*=")
+_PROXY_VARIABLE = r"(?im)^\s*(?:export\s+)?(?:https?|no|pip)_proxy\s*="
 UV_SYNC_DOWNLOADS = 12
 """Files that `uv sync` downloads at a time through the proxy."""
 _UV_DOWNLOADS = "UV_CONCURRENT_DOWNLOADS"
@@ -100,7 +100,7 @@ def own_proxy(
     if tool == "pipenv" and not environ.get("PIPENV_DONT_LOAD_ENV"):
         path = Path(environ.get("PIPENV_DOTENV_LOCATION") or project / ".env")
         with contextlib.suppress(UsageError):
-            if _PROXY_VARIABLE.search(ProjectFiles().text(path)):
+            if re.search(_PROXY_VARIABLE, ProjectFiles().text(path)):
                 return tool, path
     if not may_start("uv", command):
         return None

@@ -22,7 +22,7 @@ ONLY_CACHED = "only-if-cached"
 DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
 """Indexes that answer 403 instead of 404. uv makes the same exception."""
 MAX_REDIRECTS = 10
-_URL_IN_TEXT = re.compile(r"""\b\w+://(?:[^\s/]*@)?(?P<host>[\w.-]*)\S*(?<![.,:;'")])""")
+_URL_IN_TEXT = r"""\b\w+://(?:[^\s/]*@)?(?P<host>[\w.-]*)\S*(?<![.,:;'")])"""
 _LONGEST_MESSAGE = 1000
 _USUAL_FOLDERS = frozenset(
     {"", "simple", "+simple", "pypi", "packages", "web", "whl", "root", "api", "repository"}
@@ -58,8 +58,8 @@ def without_urls(text: str) -> str:
     """Return a message without URLs and their hosts. That of an index may hold a token."""
     # A message may quote a request, and the time for the search grows faster than its length.
     text = text[:_LONGEST_MESSAGE]
-    hosts = {found["host"] for found in _URL_IN_TEXT.finditer(text)} - {""}
-    text = _URL_IN_TEXT.sub("[hidden URL]", text)
+    hosts = {found["host"] for found in re.finditer(_URL_IN_TEXT, text)} - {""}
+    text = re.sub(_URL_IN_TEXT, "[hidden URL]", text)
     for host in hosts:
         text = re.sub(rf"\b{re.escape(host)}\b", "[hidden host]", text)
     return text

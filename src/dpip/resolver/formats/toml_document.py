@@ -20,10 +20,8 @@ Keys = tuple[str | int, ...]
 Value = TypeVar("Value")
 
 _PART = r"""[\w+:-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'"""
-_TOKEN = re.compile(
-    rf"""\#.*|[\[\]{{}},=\n]|\"\"\"(?:[^\\]|\\[\s\S])*?"{{3,5}}|'''[\s\S]*?'{{3,5}}|{_PART}"""
-)
-_BLOCK = re.compile(r"(?m)^# /// (?P<type>[a-zA-Z0-9-]+)$\s(?P<content>(?:^#(?:| .*)$\s)+)^# ///$")
+_TOKEN = rf"""\#.*|[\[\]{{}},=\n]|\"\"\"(?:[^\\]|\\[\s\S])*?"{{3,5}}|'''[\s\S]*?'{{3,5}}|{_PART}"""
+_BLOCK = r"(?m)^# /// (?P<type>[a-zA-Z0-9-]+)$\s(?P<content>(?:^#(?:| .*)$\s)+)^# ///$"
 _KINDS = {str: "a string", bool: "true or false", list: "a list", dict: "a table"}
 
 
@@ -90,7 +88,7 @@ class TomlDocument:
     @cached_property
     def _lines(self) -> dict[Keys, int]:
         scanner = _Scanner()
-        for token in _TOKEN.findall(self._text):
+        for token in re.findall(_TOKEN, self._text):
             scanner.take(token)
         return scanner.lines
 
@@ -101,7 +99,7 @@ def script_metadata(text: str, name: str) -> TomlDocument:
     Raises BadScript and BadProject.
     """
     text = text.replace("\r\n", "\n")
-    blocks = [match for match in _BLOCK.finditer(text) if match["type"] == "script"]
+    blocks = [match for match in re.finditer(_BLOCK, text) if match["type"] == "script"]
     if len(blocks) != 1:
         raise BadScript(f"{name} has {'several blocks' if blocks else 'no block'} '# /// script'")
     above = "\n" * text.count("\n", 0, blocks[0].start("content"))

@@ -20,7 +20,7 @@ MAX_SIZE = 16 * 2**20
 INCLUDE_COST = 2**14
 """What each included file counts besides its size: few small ones can include each other so often
 that reading them never ends."""
-_CODING = re.compile(rb"coding[:=]\s*([-\w.]+)")
+_CODING = rb"coding[:=]\s*([-\w.]+)"
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -99,7 +99,7 @@ def decode(data: bytes) -> str:
         if data.startswith(mark):
             return data[len(mark) :].decode(encoding)
     for line in data.split(b"\n")[:2]:
-        if line.startswith(b"#") and (match := _CODING.search(line)):
+        if line.startswith(b"#") and (match := re.search(_CODING, line)):
             return data.decode(match[1].decode("ascii"))
     return data.decode("utf-8")
 
