@@ -105,6 +105,8 @@ def through_node(
     pip = settings_on(("proxy", "cert"), environ)
     settings = settings or tool_settings((), Path.cwd(), environ)
     bundles = _ca_bundles(environ, pip.get("cert"))
+    # Variables that name the same file, as most do, share a copy. It is named after the first.
+    copies = {own: name for name, own in reversed(bundles.items())}
     # With `proxy` in pip.conf, pip ignores HTTPS_PROXY. Only PIP_PROXY overrides that setting.
     is_in_pip_config = any(section.get("proxy") for section in pip.values.values())
     has_pip_proxy = bool(environ.get("PIP_PROXY")) or is_in_pip_config
@@ -118,7 +120,7 @@ def through_node(
             # A tool may ask for any host, so certificates are made as they are needed.
             others = OtherHosts(HostCertificates(folder), {*map(origin, exempt)})
             certificate = others.certificates.write(hosts)
-        for name, own in bundles.items():
+        for own, name in copies.items():
             (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificate))
         return Proxy(
             node,
@@ -140,7 +142,7 @@ def through_node(
     folder, proxy, remove = in_new_folder(directory, prepare)
     with serving(proxy, remove):
         changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
-        changed |= {name: str(folder / f"{name}.pem") for name in bundles}
+        changed |= {name: str(folder / f"{copies[own]}.pem") for name, own in bundles.items()}
         if exempt is not None:
             # An index that dpip has not found may well have an http:// URL.
             changed |= dict.fromkeys(_PLAIN_PROXIES, proxy.url)

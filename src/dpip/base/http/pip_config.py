@@ -25,6 +25,7 @@ import subprocess
 import sys
 from hashlib import blake2b
 from importlib.machinery import PathFinder
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -102,8 +103,9 @@ def environment_python(environ: Mapping[str, str] | None = None) -> Path:
     folders = [environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX")]
     pythons = [environment_program(folder) for folder in folders if folder]
     pythons.append(Path(sys.executable))
-    pythons += [Path(found) for name in ("python3", "python") if (found := find_program(name))]
-    for python in pythons:
+    # PATH is searched only if none of these has pip.
+    on_path = (Path(found) for name in ("python3", "python") if (found := find_program(name)))
+    for python in chain(pythons, on_path):
         if python.is_file() and has_pip(python):
             return python
     raise PipMissing("no Python environment with pip was found")

@@ -6,10 +6,12 @@ read only if their sizes or times differ, as for two installations of the same w
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import importlib.util
 import os
 from hashlib import sha256
+from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -40,6 +42,14 @@ def code_digest() -> str:
 def _sources() -> Iterator[str]:
     for spec in filter(None, map(importlib.util.find_spec, _PACKAGES)):
         for root in spec.submodule_search_locations or ():
-            for folder, below, names in os.walk(root):
-                below[:] = sorted(name for name in below if name != "__pycache__")
-                yield from (f"{folder}/{name}" for name in sorted(names) if name.endswith(".py"))
+            yield from _sources_in(root)
+
+
+def _sources_in(folder: str) -> Iterator[str]:
+    # `os.walk` takes almost twice as long.
+    with contextlib.suppress(OSError):
+        for entry in sorted(os.scandir(folder), key=attrgetter("name")):
+            if entry.name.endswith(".py"):
+                yield entry.path
+            elif entry.name != "__pycache__" and entry.is_dir(follow_symlinks=False):
+                yield from _sources_in(entry.path)
