@@ -8,7 +8,6 @@ from the client means that the response is complete.
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import re
 import selectors
@@ -47,7 +46,7 @@ HASHES_IN_HEADER = 100
 CONNECT_TIMEOUT = 30.0
 PIECE = 2**18
 """Bytes that are copied at once."""
-_FAILURES = (OSError, DpipError, http.client.HTTPException)
+_FAILURES = (OSError, DpipError)
 _ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz", ".tar.bz2")
 _TOOL_AGENT = re.compile(rb"(?:pip|uv|poetry|pdm|unearth)/")
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
@@ -419,21 +418,26 @@ def _through_tunnel(
 ) -> socket.socket:
     """Connect to a host, by way of the user's proxy if there is one; `secure` adds TLS."""
     proxy, headers = settings.proxy_for(_url(place))
-    if proxy:
-        way = http.client.HTTPConnection(*origin(proxy)[1:], timeout=CONNECT_TIMEOUT)
-        way.set_tunnel(place[1], place[2], headers)
-        try:
-            way.connect()
-        except _FAILURES:
-            way.close()
-            raise
-        found: socket.socket = way.sock
-        found.settimeout(None)
-    else:
-        found = _open(place)
+    found = _open_tunnel(origin(proxy), headers, place) if proxy else _open(place)
     if not secure:
         return found
     return settings.tls_context(_url(place)).wrap_socket(found, server_hostname=place[1])
+
+
+def _open_tunnel(proxy: Origin, headers: dict[str, str], place: Origin) -> socket.socket:
+    """Ask the user's proxy for a connection to a host. Raises OSError."""
+    import http.client  # noqa: PLC0415 - few users have a proxy, and a first request would wait
+
+    way = http.client.HTTPConnection(*proxy[1:], timeout=CONNECT_TIMEOUT)
+    way.set_tunnel(place[1], place[2], headers)
+    try:
+        way.connect()
+    except (OSError, http.client.HTTPException) as error:
+        way.close()
+        raise OSError(str(error)) from None
+    found: socket.socket = way.sock
+    found.settimeout(None)
+    return found
 
 
 def _wait(*sockets: socket.socket) -> list[Any]:
