@@ -11,6 +11,7 @@ import pytest
 from tests.attacks.test_every_route import paths_to
 from tests.features.team.office import GOOD, Office, in_office
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.timeouts import patient
 
 from dpip.base.http.urls import may_hold_token, without_urls
 from dpip.client.ipc.owner import Owner
@@ -126,7 +127,8 @@ async def test_no_answer_shows_the_url_of_an_index_to_others(office: Office) -> 
 async def test_a_member_is_not_told_the_url_of_a_route_that_fails(office: Office) -> None:
     office.route("acme", f"{office.index.origin}/{SECRET}/simple/")
     office.index.switches.status = 403
-    async with aclosing(TeamClient(await office.invite(), Settings(home=office.folder))) as client:
+    settings = Settings(home=office.folder, timeouts=patient())
+    async with aclosing(TeamClient(await office.invite(), settings)) as client:
         with pytest.raises(TeamError, match=r"cannot answer: \[hidden URL\] denied access"):
             await client.ask(AskPage("acme"))
 

@@ -51,6 +51,9 @@ class Timeouts(NamedTuple):
     lookup_turn: float = 0.5
     """For a turn to request the page of a locked file. Then it is requested out of turn, because
     the host may be slow or far."""
+    shared_request: float = 2.0
+    """For a page that several tools have asked for. Then the next one is taken for a tool that
+    tries again, and gets a request of its own."""
     probe: float = 4.0
     """For a host to accept a connection, or to show that it is back. Then it counts as down."""
     second_look: float = 0.2
@@ -120,6 +123,9 @@ class Timeouts(NamedTuple):
     node_settling: float = 15.0
     """For a node that is starting or stopping, or to hear from it at all. Then it counts as
     unreachable."""
+    port_owner: float = 2.0
+    """For the holder of a shared home's port to prove that it is a node of the same owner. Then the
+    port counts as taken by a stranger."""
     proxy_request: float = 10.0
     """For the first request on a connection to the proxy. Then the connection is closed."""
     hints: float = 2.0

@@ -404,8 +404,9 @@ def _is_owners_port(settings: Settings) -> bool:
     """Return whether another node of a shared home has its port, such as that of another job."""
     if not Home(settings.home).has_guests():
         return False
+    seconds = settings.timeouts.port_owner
     try:
-        connect(settings.url, Owner(settings.home).token(), timeout=2.0).close()
+        connect(settings.url, Owner(settings.home).token(), timeout=seconds).close()
     except OSError:
         return False
     return True

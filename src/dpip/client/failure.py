@@ -12,6 +12,7 @@ from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.pip_config import PipMissing, ask_pip, connection_settings, environment_python
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import without_credentials
+from dpip.base.timeouts import Timeouts
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
 from dpip.client.project_indexes import project_indexes
@@ -82,7 +83,8 @@ def _other_index(project: str, command: Sequence[str]) -> str | None:
         named += [("pip", url) for url in further.split()]
     urls = [url for user, url in named if user != tool]
     connection = connection_settings() if urls else None
-    with contextlib.closing(Transport(urls, connection, timeout=5.0, attempts=1)) as transport:
+    seconds = Timeouts.from_environment().refusal_reason
+    with contextlib.closing(Transport(urls, connection, timeout=seconds, attempts=1)) as transport:
         for url in urls:
             request = Request(f"{url.rstrip('/')}/{project}/")
             with contextlib.suppress(DpipError), transport.send(request) as response:

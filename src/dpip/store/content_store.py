@@ -155,16 +155,16 @@ def open_archives(home: Path) -> ArchiveStore:
 
     Raises DiskFull, HomeNotWritable and UsageError.
     """
-    paths, url = Home(home), settings.load({"home": home}).archive_url
+    paths, loaded = Home(home), settings.load({"home": home})
     with disk_errors(home):
-        if url:
-            return _open_bucket(paths.archives, url)
+        if loaded.archive_url:
+            return _open_bucket(paths.archives, loaded.archive_url, loaded.timeouts.object_store)
         return GuestArchives(paths) if paths.is_guest else LocalArchives(paths.archives)
 
 
-def _open_bucket(root: Path, url: str) -> ArchiveStore:
+def _open_bucket(root: Path, url: str, timeout: float) -> ArchiveStore:
     try:
-        return open_bucket(root, url)
+        return open_bucket(root, url, timeout)
     except ImportError as error:
         raise UsageError(
             f"the setting archive_url needs a package that is not installed: {error.name}",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sqlite3
 import subprocess
 import sys
@@ -11,12 +10,11 @@ from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 from filelock import FileLock
 from tests.simple.fixture_index import Archive, wheel
-from tests.timeouts import expiring
+from tests.timeouts import patient
 
 from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.features.published import indexes, publish
@@ -45,6 +43,7 @@ from dpip.store.content_store import opened
 pytestmark = pytest.mark.process
 
 NOW = 1_800_000_000 * ipns.SECOND
+IMPATIENT = patient(publishing_lock=0)
 KEY = PrivateKey.from_seed(bytes(32))
 PROGRAM = """
 import sys
@@ -98,6 +97,7 @@ def published(home: Path) -> Publication:
             return publish_changes(
                 home=home, catalog=catalog, archives=archives,
                 records=DiskRecords(home / "ipns"), key=KEY, now=NOW, is_private=lambda _: False,
+                timeouts=IMPATIENT,
             )  # fmt: skip
     finally:
         catalog.close()
@@ -211,7 +211,6 @@ def test_killed_publication_is_resumed(tmp_path: Path) -> None:
     assert_whole(tmp_path, done, 70)
 
 
-@patch.dict(os.environ, expiring(publishing_lock=0))
 def test_concurrent_publications_are_refused(tmp_path: Path) -> None:
     fill(tmp_path, 1)
     done = published(tmp_path)
@@ -219,5 +218,5 @@ def test_concurrent_publications_are_refused(tmp_path: Path) -> None:
         with pytest.raises(AlreadyRunning):
             published(tmp_path)
         with opened(tmp_path) as archives, pytest.raises(AlreadyRunning):
-            renew_head(tmp_path, archives.store, KEY, done.head.record, NOW)
+            renew_head(tmp_path, archives.store, KEY, done.head.record, NOW, timeouts=IMPATIENT)
     assert published(tmp_path).head.record.sequence == done.head.record.sequence + 1

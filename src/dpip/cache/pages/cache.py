@@ -31,7 +31,6 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.cache.pages.freshness import (
-    CONFIRMED_FOR,
     FreshnessDecision,
     PageState,
     decide,
@@ -287,7 +286,7 @@ class PageCache:
         key, now = (lookup.name, lookup.client.key), time.monotonic()
         if (running := self._running.get(key)) is not None:
             # A tool that tries again after its time-out expects a new connection.
-            is_retry = lookup.client.is_tool and now - running.began > CONFIRMED_FOR
+            is_retry = lookup.client.is_tool and now - running.began > self._timeouts.shared_request
             if not is_retry:
                 return running.task
         running = _Running(asyncio.create_task(self._update(lookup), name=lookup.name), now)

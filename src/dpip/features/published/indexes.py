@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 from filelock import FileLock, Timeout
 
 from dpip.base.errors import AlreadyRunning, UsageError
-from dpip.base.timeouts import Timeouts
 from dpip.features.published.publish import Publisher, project_changes
 from dpip.home import Home
 from dpip.ipfs import CID
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
+    from dpip.base.timeouts import Timeouts
     from dpip.features.published.publish import ProjectChange, PublishedHead
     from dpip.ipfs import Blockstore, ipns
     from dpip.ipfs.disk import Archives
@@ -187,6 +187,7 @@ def publish_changes(
     key: PrivateKey,
     now: int,
     is_private: Callable[[str], bool],
+    timeouts: Timeouts,
     only_changed: bool = False,
     lifetime: int | None = None,
     progress: Callable[[int, int, str], object] = lambda *_: None,
@@ -199,7 +200,7 @@ def publish_changes(
     """
     name, pins, state = key.name.encode("k"), Pins(archives.store), state_path(home, key)
     with (
-        _lock(state),
+        _lock(state, timeouts),
         contextlib.closing(
             Publisher(
                 state, archives.store, key, pin=lambda root: pins.add(root, _temporary_pin(name))
@@ -223,11 +224,10 @@ def publish_changes(
 
 
 @contextlib.contextmanager
-def _lock(state: Path) -> Iterator[None]:
+def _lock(state: Path, timeouts: Timeouts) -> Iterator[None]:
     """Lock a published index. Raises AlreadyRunning."""
-    seconds = Timeouts.from_environment().publishing_lock
     try:
-        with FileLock(state.with_suffix(".lock"), timeout=seconds):
+        with FileLock(state.with_suffix(".lock"), timeout=timeouts.publishing_lock):
             yield
     except Timeout:
         raise AlreadyRunning(
@@ -249,7 +249,13 @@ def _temporary_pin(name: str) -> str:
 
 
 def renew_head(
-    home: Path, store: Blockstore, key: PrivateKey, record: ipns.Record, now: int
+    home: Path,
+    store: Blockstore,
+    key: PrivateKey,
+    record: ipns.Record,
+    now: int,
+    *,
+    timeouts: Timeouts,
 ) -> PublishedHead | None:
     """Renew the head of this key's index if it is due, and `record` points at it; return it.
 
@@ -258,7 +264,7 @@ def renew_head(
     state = Home(home).published_index(key.name.encode("k"))
     if not state.is_file():
         return None
-    with _lock(state), contextlib.closing(Publisher(state, store, key)) as publisher:
+    with _lock(state, timeouts), contextlib.closing(Publisher(state, store, key)) as publisher:
         head = publisher.head()
         if head is None or head.record.value != record.value:
             return None

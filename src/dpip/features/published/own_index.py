@@ -40,6 +40,7 @@ def publish(
             records=ipfs_content.records(settings),
             key=key,
             now=time.time_ns(),
+            timeouts=settings.timeouts,
             only_changed=only_changed,
             lifetime=lifetime,
             progress=progress,

@@ -53,7 +53,7 @@ def _renewed(
         kept = records.get(key.name)
     except NotFound:
         return None
-    if head := renew_head(settings.home, blocks, key, kept, now):
+    if head := renew_head(settings.home, blocks, key, kept, now, timeouts=settings.timeouts):
         record = head.record
     else:
         record = ipns.renew(key, kept, now) if ipns.republish_due(kept, now) else kept

@@ -193,7 +193,7 @@ class TeamClient:
         except TeamUnreachable:
             # The server may have closed an idle connection, and aiohttp does not repeat a POST.
             # That shows at once. After a slow failure, a second one would only double the wait.
-            if time.monotonic() - began > 1:
+            if time.monotonic() - began > self._settings.timeouts.team_rules_after_silence:
                 raise
         return await self._exchange_once(question, headers, limit)
 

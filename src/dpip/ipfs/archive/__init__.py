@@ -34,12 +34,13 @@ __all__ = [
 ]
 
 
-def open_bucket(root: Path, url: str) -> SharedArchiveStore:
+def open_bucket(root: Path, url: str, timeout: float) -> SharedArchiveStore:
     """Return the store at a URL such as s3://bucket/prefix; `root` is its local folder.
 
-    Does not use the network. Raises InvalidArgument for an invalid URL, and ImportError if the
-    package obstore is not installed.
+    `timeout` is the longest silence of the bucket while it is read, in seconds. Does not use the
+    network. Raises InvalidArgument for an invalid URL, and ImportError if the package obstore is
+    not installed.
     """
     from .bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
 
-    return BucketArchives(root, url)
+    return BucketArchives(root, url, timeout)

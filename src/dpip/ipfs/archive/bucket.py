@@ -65,9 +65,9 @@ OPTIONS = ("endpoint", "region", "account_name")
 """Query parameters of a bucket's URL. Credentials come from the environment."""
 PAUSE = 30.0
 """Seconds after a failure in which downloads do not wait for the bucket."""
-READ_TIMEOUT = timedelta(seconds=5)
-"""Longest silence of the bucket. Installers wait for 15 seconds, and upstream needs time, too."""
-UPLOAD_TIMEOUT = timedelta(seconds=60)
+READ_TIMEOUT = 5.0
+"""Seconds of silence of the bucket at most. Installers wait for 15, and upstream needs time too."""
+UPLOAD_TIMEOUT = 60.0
 """The same while a part of an archive is sent."""
 MIN_READ, MAX_READ = 2**18, 2**23
 """The smallest and the largest range that is requested, in bytes."""
@@ -83,9 +83,9 @@ class _ListEntry(NamedTuple):
 class BucketArchives:
     """A SharedArchiveStore at `url`, such as s3://bucket/prefix; `root` is its local folder."""
 
-    def __init__(self, root: Path, url: str) -> None:
+    def __init__(self, root: Path, url: str, timeout: float = READ_TIMEOUT) -> None:
         """Raises InvalidArgument for an invalid URL. Does not use the network."""
-        self._bucket = connect(url)
+        self._bucket = connect(url, timeout)
         self._uploads = connect(url, UPLOAD_TIMEOUT)
         self._url = url.partition("?")[0].rstrip("/")
         # A list for each URL: what one bucket has says nothing about the next that is configured.
@@ -412,7 +412,7 @@ class _ObjectReader(io.RawIOBase):
         return len(piece)
 
 
-def connect(url: str, timeout: timedelta = READ_TIMEOUT) -> ObjectStore:
+def connect(url: str, timeout: float = READ_TIMEOUT) -> ObjectStore:
     """Return the client for a bucket. Raises InvalidArgument."""
     location, _, query = url.partition("?")
     options: dict[str, Any] = dict(parse_qsl(query))
@@ -429,10 +429,10 @@ def connect(url: str, timeout: timedelta = READ_TIMEOUT) -> ObjectStore:
         options["client_options"] = {
             "allow_http": True,
             "connect_timeout": timedelta(seconds=3),
-            "read_timeout": timeout,
+            "read_timeout": timedelta(seconds=timeout),
             "timeout": timedelta(hours=1),
         }
-        options["retry_config"] = {"max_retries": 3, "retry_timeout": timeout}
+        options["retry_config"] = {"max_retries": 3, "retry_timeout": timedelta(seconds=timeout)}
         return from_url(location, **options)
     except (BaseError, ValueError) as error:
         raise InvalidArgument(_summary(error)) from None

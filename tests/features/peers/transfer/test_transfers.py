@@ -316,7 +316,7 @@ def test_without_upstream_a_node_serves_what_its_peers_have(run: Run, offline: b
         await local.install(await local.node())
         (home := local.folder / "1").mkdir()
         async with contextlib.aclosing(
-            build(Settings(home=home, index_url=local.index.url))
+            build(Settings(home=home, index_url=local.index.url, timeouts=patient()))
         ) as node:
             await node.pages.get(PageRequest("demo"))
         local.index.stop()
