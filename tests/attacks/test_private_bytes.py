@@ -14,6 +14,7 @@ import pytest
 from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip.ipfs.cid import CID, RAW
@@ -90,18 +91,14 @@ def test_an_index_does_not_take_a_private_file_over(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("state", ["up", "down", "offline"])
-def test_a_private_name_is_answered_like_an_unknown_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str
-) -> None:
+def test_a_private_name_is_answered_like_an_unknown_one(tmp_path: Path, state: str) -> None:
     """Neither status nor words tell a guessed name, and upstream is asked as often."""
     # No answer expires between two questions, and the node does not ask upstream by itself.
-    monkeypatch.setattr("dpip.node.pages.CONFIRMED_FOR", 60.0)
-    monkeypatch.setattr("dpip.node.pages.FIRST_PAUSE", 60.0)
-    monkeypatch.setattr("dpip.cache.configured.FIRST_PAUSE", 60.0)
+    environ = NOBODY_HERE | expiring(confirmed_page=3600, page_retry=3600, upstream_check=3600)
     flags = ["--offline"] if state == "offline" else []
     with (
         FixtureIndex() as index,
-        node(tmp_path / "home", "--index-url", index.url, *flags, **NOBODY_HERE) as found,
+        node(tmp_path / "home", "--index-url", index.url, *flags, **environ) as found,
     ):
         assert upload(found, token(found), wheel("acme-tool", "1.0"))[0] == 200
         if state == "down":

@@ -20,8 +20,15 @@ def loaded(text: str) -> Timeouts:
 def test_later_entries_replace_earlier_ones() -> None:
     assert loaded("") == Timeouts()
     assert loaded("probe=0.5") == Timeouts()._replace(probe=0.5)
-    assert set(loaded("probe=0.5,all=7")) == {7}
+    assert loaded("probe=0.5,all=7") == loaded("all=7")
     assert loaded("all=7, probe=0.5") == loaded("all=7")._replace(probe=0.5)
+
+
+def test_all_changes_the_limits_but_no_pause() -> None:
+    changed = loaded("all=7")
+    assert (changed.hash_check, changed.probe, changed.build_cleanup) == (7, 7, 7)
+    assert changed.page_retry == Timeouts().page_retry
+    assert loaded("all=7,page_retry=7").page_retry == 7
 
 
 @pytest.mark.parametrize("text", ["prboe=1", "probe", "probe=soon", "probe=-1", "all=nan"])

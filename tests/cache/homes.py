@@ -89,7 +89,7 @@ class Mirror:
         timeouts = timeouts or patient()
         policy = FreshnessPolicy(offline=offline)
         client = NodeClient(through or self.index, policy, HostHealth(timeouts))
-        cache = PageCache(self.catalog, client, PageWrites(), timeouts, now=self.clock)
+        cache = PageCache(self.catalog, client, PageWrites(timeouts), timeouts, now=self.clock)
         return Installer(cache, available)
 
     def files(self, *, offline: bool = False) -> Files:

@@ -15,7 +15,6 @@ from tests.cache.homes import Mirror
 from tests.cache.test_downloads import DATA, NAME, SHA256, collect, listed, receive
 from tests.waiting import until_async
 
-from dpip.cache.files import file_transfer
 from dpip.cache.files.sources import BlobReader, FileRequest, Sink
 from dpip.simple.client.index_client import Range
 from dpip.simple.repository import ArrivingFile, FileNotFound, UpstreamInvalid, UpstreamUnavailable
@@ -88,9 +87,8 @@ def page(mirror: Mirror) -> None:
 
 
 @pytest.fixture
-def impatient(mirror: Mirror, monkeypatch: pytest.MonkeyPatch) -> None:
-    mirror.download_with(hash_check=0, unverified_file=0)
-    monkeypatch.setattr(file_transfer, "PREVIEW_INTERVAL", 0.001)
+def impatient(mirror: Mirror) -> None:
+    mirror.download_with(hash_check=0, unverified_file=0, preview_byte=0.001)
 
 
 def test_later_sources_are_not_asked_if_the_first_has_the_file(mirror: Mirror) -> None:

@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-import pytest
+from tests.timeouts import patient
 
-from dpip.cache.pages import writes
 from dpip.cache.pages.writes import LARGE_AT_ONCE, MAX_POSTPONED, SMALL, PageWrites
 from dpip.simple.client.index_client import QUICK
 
@@ -15,8 +14,8 @@ LARGE = QUICK + 1
 
 
 class Store:
-    def __init__(self) -> None:
-        self.writes = PageWrites()
+    def __init__(self, longest: float = 3600) -> None:
+        self.writes = PageWrites(patient(quiet_tools=0, postponed_page=longest))
         self.begun: list[str] = []
         self.has_begun, self.may_end = asyncio.Event(), asyncio.Event()
         self.may_end.set()
@@ -34,12 +33,6 @@ class Store:
         self.begun.append(name)
         self.has_begun.set()
         await self.may_end.wait()
-
-
-@pytest.fixture(autouse=True)
-def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writes, "PAUSE", 0)
-    monkeypatch.setattr(writes, "MAX_DELAY", 3600)
 
 
 def test_large_pages_that_nobody_needs_wait_for_a_pause() -> None:
@@ -71,11 +64,9 @@ def test_a_request_about_a_project_ends_only_its_postponement() -> None:
     asyncio.run(story())
 
 
-def test_a_node_that_never_pauses_stores_pages_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writes, "MAX_DELAY", 0)
-
+def test_a_node_that_never_pauses_stores_pages_too() -> None:
     async def story() -> None:
-        store = Store()
+        store = Store(longest=0)
         with store.writes.answering():
             store.add("large")
             await asyncio.wait_for(store.has_begun.wait(), 60)

@@ -370,7 +370,7 @@ def test_outage_page_has_only_files_that_can_be_served(mirror: Mirror) -> None:
         asked.append(record.project)
         return {added[2].sha256 or "", "0" * 64}
 
-    pages = mirror.pages(available=AvailableFiles(mirror.catalog, peers, mirror.clock))
+    pages = mirror.pages(available=AvailableFiles(mirror.catalog, peers, mirror.clock, max_age=2))
 
     async def story() -> None:
         whole = await pages.page("thing")
@@ -403,7 +403,7 @@ def test_outage_page_has_only_files_that_can_be_served(mirror: Mirror) -> None:
 def test_outage_page_without_any_stored_file_is_complete(mirror: Mirror) -> None:
     """Then the error for the file says what is wrong, while an empty page would hide it."""
     mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
-    available = AvailableFiles(mirror.catalog, nobody, mirror.clock)
+    available = AvailableFiles(mirror.catalog, nobody, mirror.clock, max_age=2)
 
     async def story() -> None:
         whole = await mirror.pages().page("thing")
@@ -419,7 +419,7 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
     stored = mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
     mirror.index.add("thing", "thing-2.0.tar.gz", b"2")
     mirror.index.add("other", "other-1.0.tar.gz", DATA)
-    available = AvailableFiles(mirror.catalog, nobody, mirror.clock)
+    available = AvailableFiles(mirror.catalog, nobody, mirror.clock, max_age=2)
     pages = mirror.pages(available=available)
 
     async def story() -> None:

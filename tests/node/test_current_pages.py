@@ -86,11 +86,10 @@ def test_a_page_is_confirmed_once_for_an_install(tmp_path: Path, index: FixtureI
         assert requests_after_asking(time.time()) == 2
 
 
-def test_refreshing_clients_see_a_new_release(
-    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("dpip.node.pages.CONFIRMED_FOR", 90)
-    with node(tmp_path / "home", "--index-url", index.url) as running:
+def test_refreshing_clients_see_a_new_release(tmp_path: Path, index: FixtureIndex) -> None:
+    with node(
+        tmp_path / "home", "--index-url", index.url, **expiring(confirmed_page=90)
+    ) as running:
         known = listed(running)
         for directive, release in (("max-age=0", NEW), ("no-cache", wheel("demo", "3.0"))):
             age_page(running)

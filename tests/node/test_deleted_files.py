@@ -25,14 +25,14 @@ from tests.parity.indexes import JSON, Index
 from tests.parity.network import COMPANY, Certificates, Network, Response
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.timeouts import expiring
 from tests.waiting import until
 
+from dpip.base.timeouts import VARIABLE
 from dpip.cache.pages.writes import PageWrites
 from dpip.client import control
 from dpip.client.locked_hashes import LockedHashes
-from dpip.features.guard import policy
 from dpip.node.deleted_files import WHY_DELETED, YANK_REASON
-from dpip.node.relay import files as relayed_files
 from dpip.store.catalog.deletions import put_never_listed
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.tombstones import CLAIMED
@@ -40,6 +40,7 @@ from dpip.store.prefetched import keep_prefetched
 
 pytestmark = pytest.mark.process
 OLD, GONE = wheel("demo", "1.0"), wheel("demo", "2.0", requires_python=">=3.8")
+PROMPT_GUARD = {"file_decision": 1e-6, "quiet_guard": 0}
 FORGED = wheel("demo", "2.0", files={"forged.py": b""})
 HASHED = f"demo==2.0 --hash=sha256:{GONE.sha256}\n"
 LAMP_HASH = hashlib.sha256(LAMP.content).hexdigest()
@@ -63,7 +64,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIn
 @pytest.fixture(autouse=True)
 def _fresh_decisions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The guard reuses its decision about a file for a moment, and these tests are faster."""
-    monkeypatch.setattr(policy, "CHECK_AGE", 1e-6)
+    monkeypatch.setenv(VARIABLE, expiring(**PROMPT_GUARD)[VARIABLE])
 
 
 @pytest.fixture
@@ -446,10 +447,9 @@ def test_a_peer_names_and_sends_a_file_of_a_public_index(
 
 @pytest.mark.parametrize("was_listed", [True, False])
 def test_a_quarantine_that_shows_after_the_install(
-    network: Network, home: Path, monkeypatch: pytest.MonkeyPatch, was_listed: bool
+    network: Network, home: Path, was_listed: bool
 ) -> None:
-    monkeypatch.setattr(relayed_files, "RECHECK_AGE", 0)
-    with node(home, port=0, **PUBLIC) as running:
+    with node(home, port=0, **PUBLIC, **expiring(**PROMPT_GUARD, served_page=0)) as running:
         if was_listed:
             with locked(network, running) as tool:
                 assert listed(tool)

@@ -6,37 +6,27 @@ import contextlib
 import hashlib
 import http.client
 import json
-import os
-import subprocess
-import sys
-import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import NodeProcess, dpip
+from tests.node.nodes import AnyNode, LocalNode, NodeProcess, dpip, node, node_process
 from tests.node.test_relay import FILE, FORGED, INDEX, LAMP, PAGE, World
 from tests.parity.indexes import JSON, Index
 from tests.parity.network import COMPANY, Certificates, Network, Response
+from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip.home import Home
-from dpip.node.supervisor import START_DELAY
 from dpip.simple.client.index_client import QUICK
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
-NO_PAUSE = """
-from dpip.cache.pages import writes
-from dpip.features.guard import service as guarding
-from dpip.node import supervisor
-
-writes.PAUSE = writes.MAX_DELAY = 3600
-# Each round of the guard stores the postponed pages, also the first one after the start.
-guarding.INTERVAL = supervisor.START_DELAY = 3600
-"""
+NO_PAUSE = expiring(quiet_tools=3600, postponed_page=3600, quiet_guard=3600)
+"""For a node that stores a postponed page only when it has to."""
 OLD = 3000
 
 
@@ -63,23 +53,17 @@ class IndexClient:
     folder: Path
 
     @contextlib.contextmanager
-    def running(self, prelude: str = NO_PAUSE) -> Iterator[World]:
-        """Run a node that stores a postponed page only when it has to."""
+    def running(
+        self,
+        start: Callable[..., AbstractContextManager[AnyNode]] = node,
+        pauses: Mapping[str, str] = NO_PAUSE,
+    ) -> Iterator[World]:
         environ = {
-            **os.environ,
             "SSL_CERT_FILE": str(self.network.certificates.bundle),
             **dict.fromkeys(("HTTPS_PROXY", "https_proxy"), self.network.address),
         }
-        home, program = self.folder / "dpip-home", f"{prelude}import dpip.cli.main as m; m.entry()"
-        flags = ("--home", str(home), "--index-url", INDEX, "--port", "0")
-        command = [sys.executable, "-c", program, "node", "run", *flags]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environ) as process:
-            try:
-                assert process.stdout is not None
-                running = NodeProcess(process, process.stdout.readline().split()[1], home)
-                yield World(self.network, running, self.folder, self.index)
-            finally:
-                process.terminate()
+        with start(self.folder / "dpip-home", "--index-url", INDEX, **environ, **pauses) as running:
+            yield World(self.network, running, self.folder, self.index)
 
     def catalog(self) -> contextlib.closing[Catalog]:
         return contextlib.closing(Catalog(Home(self.folder / "dpip-home").catalog))
@@ -98,7 +82,8 @@ def test_the_page_is_stored_after_the_file(upstream: IndexClient, as_json: bool)
     with upstream.running() as world, world.command() as command, upstream.catalog() as catalog:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         assert catalog.archive(hashlib.sha256(LAMP.content).hexdigest())
-        time.sleep(1.5 * START_DELAY)  # a background task that stores pages would have run
+        assert isinstance(world.node, LocalNode)
+        assert world.node.node.pages.writes.is_postponed("lamp")
         assert catalog.page_record("lamp") is None
 
         world.network.is_down = True
@@ -110,12 +95,16 @@ def test_the_page_is_stored_after_the_file(upstream: IndexClient, as_json: bool)
 
 @pytest.mark.parametrize("is_down", [True, False])
 def test_a_file_outlasts_a_kill_that_loses_its_page(upstream: IndexClient, is_down: bool) -> None:
-    with upstream.running() as world, world.command() as command:
+    with upstream.running(node_process) as world, world.command() as command:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         assert isinstance(world.node, NodeProcess)
         world.node.kill()
     upstream.network.is_down = is_down
-    with upstream.running("") as world, world.command() as command, upstream.catalog() as catalog:
+    with (
+        upstream.running(node_process, expiring(quiet_guard=0)) as world,
+        world.command() as command,
+        upstream.catalog() as catalog,
+    ):
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         # Without the page, a quarantine would never be noticed.
         until(lambda: is_down or catalog.page_record("lamp") is not None)
@@ -133,7 +122,7 @@ def test_the_file_is_verified_by_the_postponed_page(upstream: IndexClient) -> No
     with upstream.running() as world, world.command() as command:
         with contextlib.suppress(http.client.IncompleteRead):
             assert command.get(COMPANY, FILE).status == 502
-        assert world.node.stop() == 0
+        world.node.stop()
     with upstream.catalog() as catalog:
         assert not list(catalog.archives())
         assert len(catalog.files("lamp")) == OLD + 1

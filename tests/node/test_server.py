@@ -202,9 +202,7 @@ def test_an_error_is_the_reason_phrase() -> None:
     assert response.startswith(b"HTTP/1.1 400 lamp is blocked: malware\r\n")
 
 
-def test_slow_and_silent_clients_are_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "TIMEOUT_INTERVAL", 0.02)
-
+def test_slow_and_silent_clients_are_cut_off() -> None:
     async def main() -> None:
         async with running(hello, Limits(head_time=0.1)) as port:
             assert await talk(port, b"") == b""
@@ -216,10 +214,7 @@ def test_slow_and_silent_clients_are_cut_off(monkeypatch: pytest.MonkeyPatch) ->
     asyncio.run(main())
 
 
-def test_a_client_that_does_not_read_is_cut_off(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    monkeypatch.setattr(server, "TIMEOUT_INTERVAL", 0.02)
+def test_a_client_that_does_not_read_is_cut_off(tmp_path: Path) -> None:
     application, _ = file_application(tmp_path, 64 * 2**20)
     lost = asyncio.Event()
 
@@ -319,10 +314,7 @@ def test_an_early_response_arrives_while_the_client_still_sends() -> None:
     assert body_of(exchange(hello, head + b"a" * size)) == b"hello/"
 
 
-def test_a_client_that_asks_without_reading_fills_no_memory(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(server, "TIMEOUT_INTERVAL", 0.02)
+def test_a_client_that_asks_without_reading_fills_no_memory() -> None:
     answered, begun = 0, asyncio.Event()
 
     async def small(scope: Any, receive: Any, send: Any) -> None:
@@ -373,10 +365,8 @@ def test_an_incomplete_request_is_refused(
 
 
 def test_a_wrong_chunk_after_the_answer_has_begun_ends_the_connection(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    monkeypatch.setattr(server, "TIMEOUT_INTERVAL", 0.02)
-
     async def early(scope: Any, receive: Any, send: Any) -> None:
         await send({"type": "http.response.start", "status": 200, "headers": []})
         await send({"type": "http.response.body", "body": b"early", "more_body": True})
@@ -628,10 +618,7 @@ def test_stopping_does_not_wait_for_ever() -> None:
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_https_with_limits_on_the_handshake(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, loop: str
-) -> None:
-    monkeypatch.setattr(server, "TIMEOUT_INTERVAL", 0.02)
+def test_https_with_limits_on_the_handshake(tmp_path: Path, loop: str) -> None:
     certificate, key = self_signed(tmp_path)
     trusting = ssl.create_default_context(cafile=certificate)
 

@@ -17,7 +17,6 @@ from dpip.cli.commands.status import _store_lines
 from dpip.features.prefetch import projects, readiness
 from dpip.features.prefetch.planner import Plan
 from dpip.ipfs.disk import size_limit
-from dpip.node.maintenance import schedule
 from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.resolver.search.facts import CandidateFile
@@ -139,9 +138,8 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     totals, rounds = {"archives": 0, "archive_bytes": 0}, []
-    settings = Settings(home=tmp_path, store_size=2 * GB, timeouts=patient())
+    settings = Settings(home=tmp_path, store_size=2 * GB, timeouts=patient(store_round=0))
     maintenance = StoreMaintenance(settings, lambda: totals, lambda: 0)
-    monkeypatch.setattr(schedule, "ROUND_INTERVAL", 0.0)
 
     async def run_round(limit: int) -> dict[str, int]:
         rounds.append(limit)

@@ -7,14 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from tests.waiting import until_async
 
-from dpip.node import supervisor as module
 from dpip.node.supervisor import LONGEST_PAUSE, Failure, Supervisor, aligned_pause, restart_pause
-
-
-@pytest.fixture(autouse=True)
-def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "FIRST_PAUSE", 0.001)
-    monkeypatch.setattr(module, "START_DELAY", 0.0)
 
 
 def run(test: Callable[[Supervisor], Awaitable[None]]) -> None:
@@ -50,7 +43,7 @@ def test_a_task_that_fails_starts_again_and_ends_no_other(caplog: pytest.LogCapt
             nonlocal rounds
             rounds += 1
 
-        tasks.start("unlucky", fails)
+        tasks.start("unlucky", fails, longest_pause=0.001)
         tasks.start("steady", works, every=0.001)
         await healed.wait()
         before = rounds
@@ -63,7 +56,7 @@ def test_a_task_that_fails_starts_again_and_ends_no_other(caplog: pytest.LogCapt
     assert [record.getMessage() for record in caplog.records] == ["unlucky: no luck"] * 3
 
 
-def test_a_failing_task_is_reported_until_it_works(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_task_is_reported_until_it_works() -> None:
     async def test(tasks: Supervisor) -> None:
         failed, mended = asyncio.Event(), asyncio.Event()
 
@@ -73,7 +66,7 @@ def test_a_failing_task_is_reported_until_it_works(monkeypatch: pytest.MonkeyPat
                 # Not a cancellation of this task.
                 raise asyncio.CancelledError
 
-        tasks.start("peers", waits_for_somebody_who_gives_up, every=0.001)
+        tasks.start("peers", waits_for_somebody_who_gives_up, every=0.001, longest_pause=0.001)
         await failed.wait()
         await until_async(lambda: tasks.failing)
         assert tasks.failing["peers"].message == "CancelledError"

@@ -1,8 +1,8 @@
 """How long dpip waits for others, as one value: `Settings.timeouts`.
 
-These are the limits that a slow machine can reach although nothing is wrong, and whose expiry
-changes a result. Pauses between attempts are not among them, nor are waits that often run to
-their end, such as that for answers to a multicast query.
+Most are limits that a slow machine can reach although nothing is wrong, and whose expiry changes a
+result. The last ones are pauses and ages, which run to their end on any machine. They are here only
+if a test of a whole node has to change them; the others are constants beside their code.
 
 They are no settings, because many depend on each other and on how long installers wait. Tests
 change them with the variable DPIP_TIMEOUTS.
@@ -135,13 +135,41 @@ class Timeouts(NamedTuple):
     build_cleanup: float = 0.5
     """For the directories of builds to be removed at the end of a run. Then they are left."""
 
+    # Pauses and ages. All fields from `page_retry` on are of this kind.
+    page_retry: float = 1.0
+    """Between a failure to get a page and the next request for it. Installers retry five times."""
+    upstream_check: float = 1.0
+    """Before the first check whether a failing upstream is back."""
+    preview_byte: float = 0.5
+    """Between two bytes of a preview."""
+    quiet_tools: float = 0.5
+    """Without a request, until postponed pages are fetched and stored. A tool still needs the
+    processors for a while after its last download."""
+    postponed_page: float = 10.0
+    """Until they are stored in any case."""
+    quiet_guard: float = 1.0
+    """Without a request, until the guard looks for alarms."""
+    store_round: float = 300.0
+    """Between rounds of maintenance above the size limit: a busy node is never quiet, and files
+    that were too recent to delete have aged."""
+    confirmed_page: float = 2.0
+    """For which an index's response is shared by clients that ask for a confirmed page."""
+    served_page: float = 300.0
+    """After which a page is requested again because one of its files was served."""
+    available_files: float = 2.0
+    """For which the list of files that can be had in an outage is reused: more may arrive."""
+    file_decision: float = 0.5
+    """For which the guard's decision about a file is reused, unless a rule changes."""
+
     @classmethod
     def from_environment(cls, environ: Mapping[str, str] = os.environ) -> "Timeouts":
         """Return the defaults, changed by a variable such as `all=3600,peer_response=0.1`.
 
-        Later entries replace earlier ones. Raises UsageError.
+        Later entries replace earlier ones. `all` leaves out the pauses and ages, because a node
+        would wait for their end. Raises UsageError.
         """
         names = cls._fields
+        limits = names[: names.index("page_retry")]
         changed: dict[str, float] = {}
         for entry in filter(None, environ.get(VARIABLE, "").split(",")):
             name, _, text = entry.strip().partition("=")
@@ -151,5 +179,5 @@ class Timeouts(NamedTuple):
             if not text.replace(".", "", 1).isdecimal():
                 hint = f"write {name}=60 or {name}=0.5"
                 raise UsageError(f"{VARIABLE}: {text!r} is not a number of seconds", hint=hint)
-            changed |= dict.fromkeys(names if name == "all" else [name], float(text))
+            changed |= dict.fromkeys(limits if name == "all" else [name], float(text))
         return cls(**changed)

@@ -51,7 +51,6 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
-FIRST_PAUSE = 1.0
 LONGEST_PAUSE = 4.0
 """Maximum seconds between requests to an upstream that is down."""
 
@@ -253,7 +252,7 @@ class ConfiguredIndex:
         health.is_watched = True
         while True:
             await health.has_failed.wait()
-            pause = FIRST_PAUSE
+            pause = self._settings.timeouts.upstream_check
             while health.failure is not None:
                 await asyncio.sleep(pause)
                 pause = min(2 * pause, LONGEST_PAUSE)

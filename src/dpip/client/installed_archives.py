@@ -115,7 +115,7 @@ async def _learn_pages(settings: Settings, names: Iterable[str], filtered: Filte
             catalog, routes = databases.catalog, databases.routes()
             source = filtered(upstream, settings.home, catalog)
             client = ConfiguredClient(upstream, source, FreshnessPolicy())
-            pages = PageCache(catalog, client, PageWrites(), settings.timeouts)
+            pages = PageCache(catalog, client, PageWrites(settings.timeouts), settings.timeouts)
 
             async def learn(name: str) -> None:
                 if routes.source_of(name) == DEFAULT_SOURCE and catalog.page_record(name) is None:

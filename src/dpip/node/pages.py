@@ -19,7 +19,7 @@ from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
 from dpip.cache.pages.cache import PageCache
 from dpip.cache.pages.clients import ConfiguredClient, NodeClient, NoLogin
-from dpip.cache.pages.freshness import CONFIRMED_FOR, FreshnessPolicy
+from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.nearest import NearestPages
 from dpip.cache.pages.writes import PageWrites
 from dpip.node.deleted_files import DeletedFiles
@@ -39,8 +39,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.stores import Stores
 
-FIRST_PAUSE = 1.0
-"""Seconds between a failure of an index and the next request. Installers retry five times."""
 MAX_INDEX_CACHES = 1000
 """Caches of other indexes, which strangers can make up. Their pages stay in the catalog."""
 
@@ -62,14 +60,16 @@ class Pages:
         self._index = index
         self.filters: Sequence[PageFilter] = ()
         self.remote_files: Sequence[RemoteFiles] = ()
-        self._available = AvailableFiles(stored.catalog, self._remote_files, time.time)
+        self._available = AvailableFiles(
+            stored.catalog, self._remote_files, time.time, settings.timeouts.available_files
+        )
         self._policy = FreshnessPolicy(
             max_age=settings.page_max_age,
-            confirmed_for=CONFIRMED_FOR,
-            first_delay=FIRST_PAUSE,
+            confirmed_for=settings.timeouts.confirmed_page,
+            first_delay=settings.timeouts.page_retry,
             offline=settings.offline,
         )
-        self.writes = PageWrites()
+        self.writes = PageWrites(settings.timeouts)
         self.deleted = DeletedFiles(stored, index, self.writes)
         self.rendered = RenderedPages()
         self.nearest = NearestPages(index.upstream)

@@ -112,7 +112,7 @@ class Mirrors(Ring):
         policy = FreshnessPolicy(max_age=0, max_absent_age=0, offline=number not in {SOURCE, LIAR})
         client = NodeClient(index, policy, HostHealth(patient()))
         return PageCache(
-            catalog, client, PageWrites(), patient(), now=lambda: self.clock().timestamp()
+            catalog, client, PageWrites(patient()), patient(), now=lambda: self.clock().timestamp()
         )
 
     def kill(self, number: int) -> None:

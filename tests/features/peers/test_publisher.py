@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from tests.waiting import until_async
@@ -97,22 +98,22 @@ def test_interrupted_publisher_loses_nothing(
 
 
 def test_nothing_is_published_without_peers(
-    catalog: Catalog, database: PeerDatabase, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(publisher, "POLL_INTERVAL", 0.01)
     change(catalog, "a")
     teller, heard = telling(catalog, database, tmp_path)
-    somebody: list[str] = []
+    has_peers, contacted = mock.Mock(return_value=False), asyncio.Event()
+    contacted.set()
 
     async def life() -> None:
-        running = asyncio.create_task(teller.run(lambda: bool(somebody), asyncio.Event()))
-        await asyncio.sleep(0.1)
+        running = asyncio.create_task(teller.run(has_peers, contacted))
+        await until_async(lambda: has_peers.call_count >= 2)  # so a whole round has passed
         assert heard.projects == []
-        somebody.append("a peer")
+        has_peers.return_value = True
         await until_async(lambda: heard.projects)
         running.cancel()
 
-    asyncio.run(asyncio.wait_for(life(), 10))
+    asyncio.run(life())
     assert heard.projects == ["a"]
     assert database.cursor(catalog.epoch) == catalog.last_change()
 

@@ -23,6 +23,7 @@ from tests.node.nodes import LocalNode, dpip, node, node_process
 from tests.node.seeded import download, release
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex
+from tests.timeouts import expiring
 
 from dpip.cache.files.traffic import HOUR, Traffic
 from dpip.features.web.application import MAX_STREAMS
@@ -169,7 +170,9 @@ def test_hostile_metadata_breaks_neither_page_nor_search(tmp_path: Path) -> None
 def test_blocks_and_alarms_are_shown(tmp_path: Path) -> None:
     with (
         FixtureIndex() as index,
-        node(tmp_path, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running,
+        node(
+            tmp_path, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0", **expiring(quiet_guard=0)
+        ) as running,
     ):
         index.add("worm", *(release("worm", version) for version in ("1.0", "2.0", "3.0")))
         download(running, index, "worm")

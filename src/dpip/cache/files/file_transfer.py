@@ -60,8 +60,6 @@ if TYPE_CHECKING:
 
 MAX_MISMATCHES = 6
 """Wrong files with untrusted bytes after which only trusted sources are asked."""
-PREVIEW_INTERVAL = 0.5
-"""Seconds between two bytes of a preview."""
 PREVIEW_BYTES = 2**14
 """The most for one file. Each waiting node requests them, so small files get fewer."""
 
@@ -315,7 +313,7 @@ class FileTransfer:
             # Without the last byte of the sample, which may be the last one of the file.
             for count in range(1, len(sample.data)):
                 download.set_preview(offset, sample.data[:count])
-                await asyncio.sleep(PREVIEW_INTERVAL)
+                await asyncio.sleep(self._timeouts.preview_byte)
 
     @property
     def position(self) -> int:

@@ -33,8 +33,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
-SHARED_FOR = 2.0
-"""Seconds for which a selection is reused: files may arrive at any time."""
 MAX_SELECTIONS = 1000
 YANK_REASON = "not available offline"
 
@@ -52,7 +50,8 @@ class AvailableFiles:
     """The PageFilter for outages, and for clients that ask what is stored.
 
     `remote_files` gets a file that is missing here, and returns the hashes that others have of its
-    project: peers, or the publishers of followed indexes. `now` returns seconds.
+    project: peers, or the publishers of followed indexes. `now` returns seconds, and a selection is
+    reused for `max_age` of them.
     """
 
     def __init__(
@@ -60,11 +59,12 @@ class AvailableFiles:
         catalog: Catalog,
         remote_files: Callable[[FileRecord], Awaitable[Set[str]]],
         now: Callable[[], float],
+        max_age: float,
     ) -> None:
         self._catalog = catalog
         self._remote_files = remote_files
         self._selections: TTLCache[Hashable, tuple[Selection, bool]] = TTLCache(
-            MAX_SELECTIONS, SHARED_FOR, now
+            MAX_SELECTIONS, max_age, now
         )
 
     async def apply(self, page: Page, request: PageRequest) -> Page:

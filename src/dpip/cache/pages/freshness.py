@@ -24,9 +24,6 @@ from dpip.simple.page import Freshness
 if TYPE_CHECKING:
     from dpip.simple.page import PageRequest
 
-CONFIRMED_FOR = 2.0
-"""Seconds for which an index's response is shared by clients that ask for a confirmed page."""
-
 
 class FreshnessDecision(enum.Enum):
     """How to answer a request for a page."""
@@ -44,7 +41,7 @@ class FreshnessPolicy:
 
     max_age: float = 300.0
     max_absent_age: float = 20.0
-    confirmed_for: float = CONFIRMED_FOR
+    confirmed_for: float = 2.0
     first_delay: float = 2.0
     max_delay: float = 120.0
     obeys_index: bool = False

@@ -26,12 +26,9 @@ from dpip.simple.client import QUICK
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Hashable, Iterator
 
+    from dpip.base.timeouts import Timeouts
+
 log = logging.getLogger(__name__)
-PAUSE = 0.5
-"""Seconds without a request after which postponed pages are fetched and stored. A tool still needs
-the processors for a while after its last download."""
-MAX_DELAY = 10.0
-"""Seconds after which they are stored in any case."""
 SMALL = 2**14
 """Bytes of a page that is never postponed: searching it for a file costs as much as storing it."""
 MAX_POSTPONED = 32 * 2**20
@@ -45,7 +42,8 @@ LARGE_AT_ONCE = 2
 class PageWrites:
     """Stores pages in the background, by the name of their project."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeouts: Timeouts) -> None:
+        self._timeouts = timeouts
         self._tasks: dict[str, dict[asyncio.Task[None], asyncio.Event]] = {}
         """Each write, with the event that ends its postponement."""
         self._large = asyncio.Semaphore(LARGE_AT_ONCE)
@@ -71,7 +69,8 @@ class PageWrites:
         finally:
             self._requests -= 1
             if not self._requests:
-                self._pause = asyncio.get_running_loop().call_later(PAUSE, self._on_pause)
+                loop = asyncio.get_running_loop()
+                self._pause = loop.call_later(self._timeouts.quiet_tools, self._on_pause)
 
     def _on_pause(self) -> None:
         self._is_paused.set()
@@ -93,7 +92,7 @@ class PageWrites:
             finally:
                 del self._fetches[key]
 
-        deadline = asyncio.get_running_loop().time() + MAX_DELAY
+        deadline = asyncio.get_running_loop().time() + self._timeouts.postponed_page
         if key not in self._fetches:
             self._fetches[key] = asyncio.create_task(run())
 
@@ -134,7 +133,7 @@ class PageWrites:
         async def store() -> None:
             try:
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(MAX_DELAY):
+                    async with asyncio.timeout(self._timeouts.postponed_page):
                         await due.wait()
                 async with self._large if is_large else contextlib.nullcontext():
                     await write()

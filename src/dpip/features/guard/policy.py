@@ -53,8 +53,6 @@ if TYPE_CHECKING:
     from dpip.store.state import State
 
 log = logging.getLogger(__name__)
-CHECK_AGE = 0.5
-"""Seconds for which the decision about a file is reused, unless a rule changes."""
 MAX_REMEMBERED = 20_000
 _NO_INDEX = frozenset({PRIVATE, TEAM})
 """Sources that have no cooldown and raise no alarms here."""
@@ -138,6 +136,10 @@ class GuardPolicy:
                 log.warning("%s", describe(ruling))
             self._position, self._state = position, state
             self.version += 1
+
+    def period(self) -> tuple[int, float]:
+        """Return a value that stays the same for as long as a decision may be reused."""
+        return self.version, time.monotonic() // self._settings.timeouts.file_decision
 
     async def wait_for_feeds(self) -> None:
         """Wait until a new node has tried to load its feeds."""
@@ -294,9 +296,8 @@ class Guard:
     async def check(self, key: str, filename: str) -> Notice | None:
         """Raise PackageBlocked if a file must not be served; else return its warning, if any."""
         await self.policy.wait_for_feeds()
-        moment_ = (self.policy.version, time.monotonic() // CHECK_AGE)
-        if moment_ != self._checked_at:
-            self._checked, self._checked_at = {}, moment_
+        if (period := self.policy.period()) != self._checked_at:
+            self._checked, self._checked_at = {}, period
         if (key, filename) not in self._checked or self.depends_on_download(key):
             self._checked[key, filename] = self.about_file(key, filename)
         notice = self._checked[key, filename]

@@ -43,10 +43,8 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
 
 INTERVAL = 2.0
-MAX_DELAY = 10
-"""Seconds by which alarms wait for a pause between requests."""
-RECHECK_AGE = 300.0
-"""Minimum age in seconds of a page that is requested again because one of its files was served."""
+MAX_WAITS = 10
+"""How often alarms are put off because there was no pause between requests."""
 LOCK_AGE = 3600.0
 """Seconds after which the lock files of a command no longer count."""
 
@@ -217,19 +215,19 @@ class GuardService(Service, Explainer):
 
     async def _watch(self) -> None:
         # An install that is running gets the processor first.
-        seen = 0
-        for _ in range(MAX_DELAY):
+        seen, timeouts = 0, self._settings.timeouts
+        for _ in range(MAX_WAITS):
             activity = self.guard.activity
             before, seen = seen, activity.requests.total() + activity.files
             if seen == before:
                 break
-            await asyncio.sleep(1)
+            await asyncio.sleep(timeouts.quiet_guard)
         await self.review()
         # Installs from a lock file request no pages, so a quarantine would go unnoticed.
         while self._downloaded:
             record = self.guard.catalog.page_record(name := self._downloaded.pop())
             # A node that was killed may have a file without its page.
-            if record is None or 0 < record.confirmed_at < time.time() - RECHECK_AGE:
+            if record is None or 0 < record.confirmed_at < time.time() - timeouts.served_page:
                 with contextlib.suppress(DpipError):
                     await self._ask_source(PageRequest(name))
 

@@ -28,7 +28,7 @@ from starlette.responses import StreamingResponse
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address
 from dpip.base.handlers.responses import begun, checked_throughout, holding_back_last
-from dpip.features.guard.policy import CHECK_AGE, MAX_REMEMBERED
+from dpip.features.guard.policy import MAX_REMEMBERED
 from dpip.features.guard.rules import ContentBlocked, NoticeKind, version_of
 from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
@@ -190,8 +190,8 @@ class BlockedContent:
     async def _refresh(self) -> None:
         await self._guard.policy.wait_for_feeds()
         # A new rule applies at once. But a new page or archive can add blocked content without one,
-        # so that is looked for every CHECK_AGE seconds.
-        now = (self._guard.policy.version, time.monotonic() // CHECK_AGE)
+        # so that is looked for in each period.
+        now = self._guard.policy.period()
         if now == self._checked_at:
             return
         async with self._scanning:

@@ -34,8 +34,6 @@ ACCEPT_RETRY_DELAY = 0.1
 WARNING_INTERVAL = 60.0
 GRACE = 10.0
 """Seconds for which a stopping server waits for responses."""
-TIMEOUT_INTERVAL = 2.0
-"""Seconds between checks for timeouts."""
 
 
 async def serve(
@@ -66,7 +64,7 @@ async def serve(
 
     listeners = await _listen(host, port)
     tasks = [asyncio.create_task(_accept(listener, clients, connect)) for listener in listeners]
-    timeouts = asyncio.create_task(_close_late(clients))
+    timeouts = asyncio.create_task(_close_late(clients, chosen))
     try:
         ready(_url("https" if tls else "http", host, listeners[0]))
         await stop.wait()
@@ -163,11 +161,13 @@ def _url(scheme: str, host: str, listener: socket.socket) -> str:
     return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
 
-async def _close_late(clients: ClientConnections) -> None:
+async def _close_late(clients: ClientConnections, limits: Limits) -> None:
     """Close connections that exceed their timeout, for as long as the server runs."""
     loop = asyncio.get_running_loop()
+    shortest = min(limits.head_time, limits.body_time, limits.idle_time, limits.write_time)
     while True:
-        await asyncio.sleep(TIMEOUT_INTERVAL)
+        # One check for all connections costs less than a timer for each, and is a tenth late.
+        await asyncio.sleep(shortest / 10)
         now = loop.time()
         for connection in clients:
             if connection.deadline < now:

@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 MAINTENANCE_INTERVAL = 1.0
 """Seconds between checks whether a round is due."""
-ROUND_INTERVAL = 300.0
-"""Seconds between rounds above the size limit: a busy node is never quiet, and files that were too
-recent to delete have aged."""
 STOP_TIMEOUT = 5.0
 
 
@@ -89,9 +86,9 @@ class StoreMaintenance:
         now, archives = time.monotonic(), (self._totals()["archives"], self._additions())
         if archives != self._seen:
             self._seen, self._seen_at = archives, now
-        quiet_time = self._settings.timeouts.quiet_store
-        is_quiet = archives != self._done and now - self._seen_at >= quiet_time
-        if not is_quiet and now - self._done_at < ROUND_INTERVAL:
+        timeouts = self._settings.timeouts
+        is_quiet = archives != self._done and now - self._seen_at >= timeouts.quiet_store
+        if not is_quiet and now - self._done_at < timeouts.store_round:
             return
         use = await asyncio.to_thread(self.use)
         if is_quiet or 0 < use.limit < use.size:

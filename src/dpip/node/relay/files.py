@@ -62,6 +62,7 @@ from dpip.store.catalog.page_values import offered
 if TYPE_CHECKING:
     from starlette.responses import Response
 
+    from dpip.base.timeouts import Timeouts
     from dpip.cache.files.files import Files
     from dpip.cache.files.traffic import Traffic
     from dpip.node.index import Index
@@ -74,9 +75,6 @@ if TYPE_CHECKING:
     from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page
     from dpip.store.catalog.file_records import FileRecord
-
-RECHECK_AGE = 300.0
-"""Seconds after which the page of an extra index is fetched again after one of its files."""
 
 
 class _HostFailed(NotForPackages):
@@ -109,7 +107,9 @@ class RelayedFiles:
         digest_urls: DigestUrls,
         files: Files,
         traffic: Traffic,
+        timeouts: Timeouts,
     ) -> None:
+        self._timeouts = timeouts
         self._index = index
         self._pages = pages
         self._rules = rules
@@ -601,7 +601,9 @@ class RelayedFiles:
         """Return whether the page of a file may be too old to show a quarantine."""
         # The guard rechecks upstream's pages. Those of other indexes may need the tool's login.
         confirmed_at = self._catalog.for_index(file.index_url).confirmed_at(file.project)
-        return file.index_url != OWN_INDEX and confirmed_at < time.time() - RECHECK_AGE
+        return (
+            file.index_url != OWN_INDEX and confirmed_at < time.time() - self._timeouts.served_page
+        )
 
     async def _note_unlisted(self, request: ToolRequest, name: str) -> FileRecord | None:
         """Note a file as deleted if its page, which was just fetched, lacks it."""

@@ -103,6 +103,7 @@ class Relay:
             digest_urls=digest_urls,
             files=files,
             traffic=traffic,
+            timeouts=settings.timeouts,
         )
         self._public = PublicIndexes(
             index,

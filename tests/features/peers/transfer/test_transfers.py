@@ -25,7 +25,6 @@ from tests.simple.fixture_index import wheel
 from tests.timeouts import patient, skip_time
 from tests.waiting import until_async
 
-from dpip.cache.files import file_transfer
 from dpip.cli.main import main
 from dpip.compose import build
 from dpip.features.peers.access import PeerAccess
@@ -138,13 +137,11 @@ def test_a_page_has_a_deadline(run: Run) -> None:
     run(scenario)
 
 
-def test_clients_get_no_unverified_bytes_while_they_wait(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_clients_get_no_unverified_bytes_while_they_wait(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = False
         peer = await local.fake(FakePeer("fetching", bytes(SIZE)))
-        url = await local.node(timeouts=patient(hash_check=0, unverified_file=0))
+        url = await local.node(timeouts=patient(hash_check=0, unverified_file=0, preview_byte=0.02))
         await local.get(f"{url}/simple/demo/")
         async with local.session.get(url + FILE) as response:
             start = await response.content.readexactly(5)
@@ -153,7 +150,6 @@ def test_clients_get_no_unverified_bytes_while_they_wait(
             is_right = start + await response.read() == DEMO.content
         assert is_right
 
-    monkeypatch.setattr(file_transfer, "PREVIEW_INTERVAL", 0.02)
     run(scenario)
 
 
@@ -370,13 +366,12 @@ def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run) -> None:
     run(scenario)
 
 
-def test_a_false_claim_does_not_keep_a_stored_release_from_being_installed(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_false_claim_does_not_keep_a_stored_release_from_being_installed(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.add("demo", newer := wheel("demo", "2.0"))
         await local.fake(FalseClaimant(content=newer.sha256[:16].encode()))
-        node = local.nodes[url := await local.node(page_max_age=0)]
+        url = await local.node(page_max_age=0, timeouts=patient(available_files=0))
+        node = local.nodes[url]
         node.features.peers.network.addresses.is_lan = True
         await local.install(url)
         await until_async(lambda: node.stored.catalog.archive(DEMO.sha256))
@@ -385,7 +380,6 @@ def test_a_false_claim_does_not_keep_a_stored_release_from_being_installed(
         assert await local.get(f"{url}/files/{newer.sha256}/{newer.filename}") == 503
         assert newer.sha256 not in str(await local.get(f"{url}/simple/demo/"))
 
-    monkeypatch.setattr("dpip.cache.pages.available.SHARED_FOR", 0.0)
     run(scenario)
 
 
