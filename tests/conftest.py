@@ -37,8 +37,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Container images often set it. Every process that a test starts would compile all of dpip again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-# No time-out of dpip expires, also in fixtures of a module. See `tests/timeouts.py`.
-os.environ["DPIP_TIMEOUTS"] = "all=3600"
+# No time-out of dpip expires, also in fixtures of a module, and a failed request is repeated at
+# once. See `tests/timeouts.py`.
+os.environ["DPIP_TIMEOUTS"] = "all=3600,index_retry=0.01,transport_retry=0.01"
 
 _may_start_processes = True
 

@@ -15,7 +15,7 @@ def expiring(**seconds: float) -> dict[str, Any]:
     any name.
     """
     named = [f"{name}={value:f}" for name, value in seconds.items()]
-    return {VARIABLE: ",".join(["all=3600", *named])}
+    return {VARIABLE: ",".join(["all=3600,index_retry=0.01,transport_retry=0.01", *named])}
 
 
 STREAMING = expiring(hash_check=0)

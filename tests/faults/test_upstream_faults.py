@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
@@ -11,13 +12,22 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 
 import pytest
 from tests import programs
 from tests.faults.upstream import FaultyIndex
 from tests.node.nodes import node
+from tests.node.test_server import running as serving
 from tests.simple.fixture_index import wheel
+from tests.timeouts import patient, skip_time
+from tests.waiting import until_async
+
+from dpip.compose import build
+from dpip.node.http.limits import Limits
+from dpip.settings import Settings
 
 pytestmark = pytest.mark.process
 
@@ -69,15 +79,24 @@ def test_single_upstream_fault_is_hidden_from_the_client(
         check_faults_are_hidden(running.url, index, [fault for fault in ONCE if fault != "late"])
 
 
-def test_single_late_response_is_hidden_from_the_client(
-    tmp_path: Path, index: FaultyIndex, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    index.delay = 1.0
-    # With a short time-out, every stall of the machine is one more fault.
-    monkeypatch.setattr("dpip.simple.client.index_client.PAUSES", (*[0.2] * 20, 60.0))
-    monkeypatch.setattr("dpip.cache.files.sources.MAX_FAILED_STARTS", 20)
-    with node(tmp_path / "home", "--index-url", index.url, DPIP_UPSTREAM_TIMEOUT="0.5") as running:
-        check_faults_are_hidden(running.url, index, ["late"])
+def test_single_late_response_is_hidden_from_the_client(tmp_path: Path, index: FaultyIndex) -> None:
+    index.delay, timeout = 3600, 600
+
+    async def story() -> None:
+        settings = Settings(
+            tmp_path, index_url=index.url, upstream_timeout=timeout, timeouts=patient()
+        )
+        # The skipped time must not count against the client.
+        limits = Limits(head_time=3600, body_time=3600, idle_time=3600, write_time=3600)
+        async with aclosing(build(settings)) as built, serving(built.application, limits) as port:
+            check = partial(check_faults_are_hidden, f"http://127.0.0.1:{port}", index, ["late"])
+            checking = asyncio.create_task(asyncio.to_thread(check))
+            for count in (1, 2, 3):  # the page, the metadata file and the package
+                await until_async(lambda: index.failed["late"] == count or checking.done())  # noqa: B023
+                skip_time(timeout)
+            await checking
+
+    asyncio.run(story())
 
 
 def test_hash_mismatch_refreshes_the_page_of_a_replaced_file(

@@ -138,6 +138,10 @@ class Timeouts(NamedTuple):
     # Pauses and ages. All fields from `page_retry` on are of this kind.
     page_retry: float = 1.0
     """Between a failure to get a page and the next request for it. Installers retry five times."""
+    index_retry: float = 0.2
+    """Before a node's second attempt of a request to an index. Further pauses are multiples."""
+    transport_retry: float = 0.25
+    """The same for a request of a command, or to a gateway."""
     upstream_check: float = 1.0
     """Before the first check whether a failing upstream is back."""
     preview_byte: float = 0.5

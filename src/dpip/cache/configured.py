@@ -332,6 +332,7 @@ class ConfiguredIndex:
             transport=transport,
             max_page_size=self._settings.page_size_limit,
             own_pages_only=self._is_route,
+            retry_pause=self._settings.timeouts.index_retry,
         )
         await upstream.prepare()
         return upstream

@@ -68,7 +68,7 @@ class NodeCore:
         # A guest's catalog is a copy. A team would count the keeper's savings once for each guest.
         counted = None if stored.home.is_guest else catalog.get_mark(TRAFFIC_MARK)
         self.traffic = Traffic.decode(counted or "")
-        self.origin = OriginSource(index.files, settings.offline)
+        self.origin = OriginSource(index.files, settings.offline, settings.timeouts.index_retry)
         self.file_sources: list[BlobSource] = [
             BucketSource(archives, index.is_private),
             self.origin,

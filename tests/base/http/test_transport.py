@@ -134,6 +134,7 @@ def test_redirect_loops_and_other_schemes_are_refused(site: Site, transport: Tra
 def test_only_temporary_errors_are_retried(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     waits: list[float] = []
     monkeypatch.setattr(time, "sleep", waits.append)
+    monkeypatch.delenv("DPIP_TIMEOUTS")
     transport = Transport()
     site.on("/busy", 503, Retry_After="3")
     site.on("/busy", 500)

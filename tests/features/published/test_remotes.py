@@ -76,8 +76,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def gateway(monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
-    monkeypatch.setattr("dpip.base.http.transport.PAUSE", 0)
+def gateway() -> Iterator[Gateway]:
     with Gateway() as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()

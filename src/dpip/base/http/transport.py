@@ -34,6 +34,7 @@ from dpip.base.http.urls import (
     redirected,
     without_credentials,
 )
+from dpip.base.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -42,8 +43,6 @@ Origin = tuple[str, str, int]
 CHUNK = 256 * 1024
 RETRY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 """Status codes of temporary errors."""
-PAUSE = 0.25
-"""Seconds before the second attempt; each further one waits twice as long."""
 LONGEST_PAUSE = 10.0
 IDLE_PER_ORIGIN = 64
 SMALL_REST = 16384
@@ -86,6 +85,7 @@ class Transport:
         self._timeout = timeout
         # A cache that lacks something will still lack it in a moment.
         self._attempts = 1 if only_cached else attempts
+        self._pause = Timeouts.from_environment().transport_retry
         self._hosts = HostLookup()
         self._idle: dict[Origin, list[_Connection]] = {}
         self._lock = threading.Lock()
@@ -155,7 +155,7 @@ class Transport:
         headers = {**_HEADERS, **self._agent, **request.headers, **login}
         request = replace(request, url=without_credentials(request.url), headers=headers)
         for attempt in range(self._attempts - 1):
-            wait = PAUSE * 2**attempt
+            wait = self._pause * 2**attempt
             try:
                 response = self._send_once(request)
             except Unreachable as error:

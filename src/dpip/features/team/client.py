@@ -241,9 +241,10 @@ class TeamClient:
         if not self._files:
             login = FixedLogin(url, self._login["Authorization"])
             with_token = partial(transport, timeout=self._settings.upstream_timeout, login=login)
+            client = partial(IndexClient, url, retry_pause=self._settings.timeouts.index_retry)
             self._files = {
-                False: IndexClient(url, transport=with_token()),
-                True: IndexClient(url, transport=with_token(headers={PUBLIC_ONLY: "1"})),
+                False: client(transport=with_token()),
+                True: client(transport=with_token(headers={PUBLIC_ONLY: "1"})),
             }
         timeout = self._settings.timeouts.team_response
         if is_held:

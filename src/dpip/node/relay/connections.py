@@ -139,7 +139,12 @@ class ToolConnections:
             headers=headers,
             cookie=request.cookie,
         )
-        return kind(request.url, transport=transport, max_page_size=self._settings.page_size_limit)
+        return kind(
+            request.url,
+            transport=transport,
+            max_page_size=self._settings.page_size_limit,
+            retry_pause=self._settings.timeouts.index_retry,
+        )
 
     def _host(self, request: ToolRequest) -> _Host:
         key = origin(request.url), request.context.connection

@@ -73,8 +73,6 @@ ACCEPT = f"{MEDIA_PREFIX}v1+json, {MEDIA_PREFIX}v1+html;q=0.2, text/html;q=0.1"
 MEBIBYTE = 2**20
 QUICK = 2**18
 """Size of pages that are decoded in the event loop; larger ones in a thread."""
-PAUSES = (0.2, 0.6)
-"""Seconds before the second and the third attempt of a request."""
 MAX_PAUSE = 2.0
 """Maximum `Retry-After`, in seconds, that is waited for while a client is waiting."""
 MAX_RETRY_AFTER = 60.0
@@ -179,7 +177,8 @@ class IndexClient:
     `index_url` may contain credentials; without `connection` the settings of the environment are
     used. Sizes are bytes; `max_page_size` applies after decompression. With `own_pages_only`, a
     page that redirects to another host does not exist: pypiserver and GitLab send the names that
-    they lack to the public index, where a stranger may own them.
+    they lack to the public index, where a stranger may own them. `retry_pause` is the seconds
+    before the second attempt of a request.
     """
 
     def __init__(
@@ -191,7 +190,10 @@ class IndexClient:
         max_page_size: int = 256 * MEBIBYTE,
         transport: AsyncTransport | None = None,
         own_pages_only: bool = False,
+        retry_pause: float = 0.2,
     ) -> None:
+        self._pauses = (retry_pause, 3 * retry_pause)
+        """Seconds before the second and the third attempt of a request."""
         self._own_pages_only = own_pages_only
         self._root = index_url.rstrip("/") + "/"
         self._max_page_size = max_page_size
@@ -478,8 +480,8 @@ class IndexClient:
         An index that stays silent is asked twice at most.
         """
         clock = asyncio.get_running_loop().time
-        until = clock() + self._transport.timeout + PAUSES[-1]
-        for pause in PAUSES:
+        until = clock() + self._transport.timeout + self._pauses[-1]
+        for pause in self._pauses:
             try:
                 return await attempt()
             except DpipError as error:
