@@ -94,15 +94,17 @@ def test_host_header_is_the_original_name() -> None:
         connections.close()
 
 
-def test_certificate_is_checked_for_the_original_name(certificate: Path) -> None:
+def test_certificate_is_checked_for_the_original_name(
+    certificate: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     serving.load_cert_chain(certificate)
-    trusting = ssl.create_default_context(cafile=str(certificate))
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     with echoing(serving) as port:
-        right = ConnectionPool(f"https://{NAME}:{port}", tls=trusting, dial=here)
+        right = ConnectionPool(f"https://{NAME}:{port}", dial=here)
         assert asked(right) == f"{NAME}:{port}"
         right.close()
-        wrong = ConnectionPool(f"https://other.example:{port}", tls=trusting, dial=here)
+        wrong = ConnectionPool(f"https://other.example:{port}", dial=here)
         with pytest.raises(ssl.SSLCertVerificationError):
             asked(wrong)
         wrong.close()

@@ -114,8 +114,9 @@ def test_the_keyring_is_asked_where_an_index_wants_a_password(
         assert ask(f"{index.origin}/simple/", url, ConnectionSettings()) == demo.content
 
 
-def test_a_password_stays_on_its_host_and_on_https() -> None:
-    found = Credentials(["https://me:pw@h.example/simple/"], {"NETRC": "none"}).find
+def test_a_password_stays_on_its_host_and_on_https(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NETRC", "none")
+    found = Credentials(["https://me:pw@h.example/simple/"]).find
     assert found("https://h.example/files/a.whl") == basic("me", "pw")
     for url in ("http://h.example/a", "https://h.example:8443/a", "https://x.example/a"):
         assert found(url) is None

@@ -148,13 +148,16 @@ def test_only_temporary_errors_are_retried(site: Site, monkeypatch: pytest.Monke
     transport.close()
 
 
-def test_a_netrc_is_read_and_a_broken_one_is_not_fatal(tmp_path: Path) -> None:
+def test_a_netrc_is_read_and_a_broken_one_is_not_fatal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = tmp_path / "netrc"
     path.write_text("machine h.example login me password pw\n")
-    found = Credentials([], {"NETRC": str(path)})
+    monkeypatch.setenv("NETRC", str(path))
+    found = Credentials()
     assert found.find("https://h.example/x") == basic("me", "pw")
     path.write_text("machine\n")
-    assert Credentials([], {"NETRC": str(path)}).find("https://h.example/") is None
+    assert Credentials().find("https://h.example/") is None
 
 
 @pytest.mark.process

@@ -24,7 +24,7 @@ from dpip.base.http.urls import origin, split_credentials, without_credentials
 from dpip.base.system.programs import as_in_shell
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable
 
     Login = tuple[str, str]
 
@@ -42,11 +42,9 @@ class Credentials:
     def __init__(
         self,
         index_urls: Iterable[str] = (),
-        environ: Mapping[str, str] | None = None,
         *,
         use_keyring: bool = True,
     ) -> None:
-        self._environ = os.environ if environ is None else environ
         self._logins: dict[tuple[str, str], Login] = {}
         self._use_keyring = use_keyring
         self._asked: set[str] = set()
@@ -97,7 +95,7 @@ class Credentials:
 
     @cached_property
     def _netrc(self) -> netrc.netrc | None:
-        named = self._environ.get("NETRC")
+        named = os.environ.get("NETRC")
         paths = [Path(named)] if named else [Path.home() / name for name in (".netrc", "_netrc")]
         path = next(filter(Path.is_file, paths), None)
         if path is None:

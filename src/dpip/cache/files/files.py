@@ -99,10 +99,9 @@ class Files:
         timeouts: Timeouts,
         rebuild_archive: Callable[[str], StoredArchive | None] = lambda _: None,
         on_use: Callable[[str], None] = lambda _: None,
-        share_metadata: ShareMetadata = lambda _, download: download(),
     ) -> None:
-        """`share_metadata` gets a metadata file from peers, or calls its second argument for it."""
-        self.share_metadata = share_metadata
+        self.share_metadata: ShareMetadata = lambda _, download: download()
+        """Gets a metadata file from peers, or calls its second argument for it."""
         self._archives = archives
         self._catalog = catalog
         self._downloader = downloader

@@ -32,7 +32,7 @@ _decoder = msgspec.json.Decoder(Provenance)
 class ProvenanceStore:
     """Provenance objects by file, from the catalog or from the URL on the page."""
 
-    def __init__(self, catalog: Catalog, upstream: FileFetcher, *, offline: bool = False) -> None:
+    def __init__(self, catalog: Catalog, upstream: FileFetcher, *, offline: bool) -> None:
         self._catalog = catalog
         self._upstream = upstream
         self._offline = offline

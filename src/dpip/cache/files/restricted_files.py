@@ -395,7 +395,7 @@ class PublicCopies:
         upstream: FileFetcher,
         *,
         max_size: int,
-        offline: bool = False,
+        offline: bool,
     ) -> None:
         self._private_files = private_files
         self._upstream = upstream

@@ -27,7 +27,7 @@ class ExtraIndexGuard(Guard):
 
     def __init__(self, main: Guard, index_url: str) -> None:
         catalog, url = main.catalog.for_index(index_url), index_url.partition("#")[0]
-        super().__init__(main.policy, catalog, main.source_of, lambda: url, main.now)
+        super().__init__(main.policy, catalog, main.source_of, lambda: url)
         self._main = main
         self.warnings = main.warnings
 

@@ -7,6 +7,7 @@ offline, and can be undone.
 from __future__ import annotations
 
 import asyncio
+import time
 from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
@@ -69,9 +70,9 @@ class WithheldFiles:
         if not (rules := guard.rules(page.name)):
             return page
         known = self._decisions.get(page.content.version)
-        if known is None or known.rules_version != rules_version or guard.now() >= known.until:
+        if known is None or known.rules_version != rules_version or time.time() >= known.until:
             withheld, until = await asyncio.to_thread(_decide, guard, rules, page)
-            known = _Decision(withheld, rules_version, min(until, guard.now() + DECISION_AGE))
+            known = _Decision(withheld, rules_version, min(until, time.time() + DECISION_AGE))
             self._decisions[page.content.version] = known
         withheld = known.withheld
         page = replace(

@@ -196,12 +196,10 @@ class Guard:
         catalog: Catalog,
         source_of: Callable[[str], str],
         upstream: Callable[[], str] = str,
-        now: Callable[[], float] = time.time,
     ) -> None:
         self.policy = policy
         self.catalog = catalog
         self.source_of = source_of
-        self.now = now
         self._upstream = upstream
         self._checked: dict[tuple[str, str], Notice | None] = {}
         self._checked_at = (0, 0.0)
@@ -245,7 +243,7 @@ class Guard:
 
     def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the decisions about files of a page."""
-        now = self.now()
+        now = time.time()
         if rules.cooldown and not all(file.upload_time for file in files):
             rules = replace(rules, arrivals=self.catalog.arrivals(rules.name))
         return rules.decide(files, now)
@@ -368,7 +366,7 @@ class Guard:
         name = project_from_filename(filename)
         if not self.policy.longest_cooldown or name is None:
             return None
-        state = (self.policy.version, self.catalog.revision(name), self.now() // 60)
+        state = (self.policy.version, self.catalog.revision(name), time.time() // 60)
         known = self._young.get(name)
         if known is None or known[0] != state:
             found = await asyncio.to_thread(self.decisions, name)
@@ -379,7 +377,7 @@ class Guard:
             young |= {each: alarms.age_unknown(name, each) for each in unknown}
             known = self._young[name] = state, young
         notice = known[1].get(filename)
-        return notice if notice and (notice.until or inf) > self.now() else None
+        return notice if notice and (notice.until or inf) > time.time() else None
 
     def known_files(self, name: str) -> list[tuple[str, str, str]]:
         """Return (key, SHA-256 or key, file name) of all files that a project has or had."""

@@ -126,7 +126,7 @@ class GuardedFiles:
     def _record(self, client: str, key: str, warning: Notice | None) -> None:
         guard = self._main
         if len(guard.activity.downloads) < MAX_REMEMBERED:
-            guard.activity.downloads.setdefault((key, client), guard.now())
+            guard.activity.downloads.setdefault((key, client), time.time())
         if warning is not None:
             guard.warnings.append((time.monotonic(), client, warning))
             log.warning("served by its hash to %s: %s", client, warning.message)

@@ -71,7 +71,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
             team_malware=len(team.malicious),
         )
 
-    def routes_by_source(self, *, with_urls: bool = True) -> dict[str, list[str]]:
+    def routes_by_source(self, *, with_urls: bool) -> dict[str, list[str]]:
         """Return the patterns by their source, in words. The path of an index may be a secret."""
         found: dict[str, list[str]] = {}
         for pattern, source in self.routes.items():
@@ -94,6 +94,6 @@ class RuleSummary(msgspec.Struct, frozen=True):
         lines = lines or ["No blocks or exceptions."]
         lines += [f"cooldown: {each.text}" for each in self.cooldowns]
         lines += [f"malware: {self.malware}"] if self.malware else []
-        for source, patterns in self.routes_by_source().items():
+        for source, patterns in self.routes_by_source(with_urls=True).items():
             lines.append(f"{source}: {', '.join(patterns)}")
         return lines

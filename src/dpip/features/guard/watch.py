@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import socket
+import time
 from dataclasses import replace
 from itertools import product
 from typing import TYPE_CHECKING, Any
@@ -109,7 +110,7 @@ class Watch:
         self._quarantined = quarantined
         for name in due:
             found = [*self._malware_served(name), *self._guard.alarms(name)]
-            for alarm in self.history.set_alarms(name, found, self._guard.now()):
+            for alarm in self.history.set_alarms(name, found, time.time()):
                 log.warning("alarm: %s", alarm.message)
         self._reviewed = due if len(self._reviewed) > MAX_REVIEWED else self._reviewed | due
         return used
@@ -118,7 +119,7 @@ class Watch:
         """Return the projects of the downloads from other indexes and URLs that have ended."""
         begun = self._arriving
         projects = self._guard.catalog.projects_of(begun) if begun else {}
-        oldest = self._guard.now() - LONGEST_DOWNLOAD
+        oldest = time.time() - LONGEST_DOWNLOAD
         self._arriving = {
             key: at for key, at in begun.items() if key not in projects and at > oldest
         }
@@ -126,7 +127,7 @@ class Watch:
 
     def untold_alarms(self) -> list[Notice]:
         """Return the alarms about malware that were raised since the last call."""
-        catalog, now = self._guard.catalog, self._guard.now()
+        catalog, now = self._guard.catalog, time.time()
         since = max(float(catalog.get_mark(TOLD_MARK) or 0), now - ALARM_AGE)
         found = [one for one in self.history.alarms(since) if one.kind is NoticeKind.MALWARE_SERVED]
         if found:
@@ -135,7 +136,7 @@ class Watch:
 
     def alarms(self) -> list[Notice]:
         """Return the current alarms, newest first."""
-        return self.history.alarms(self._guard.now() - ALARM_AGE)
+        return self.history.alarms(time.time() - ALARM_AGE)
 
     def dismiss(self, subjects: Sequence[Subject]) -> list[Notice]:
         """Dismiss the alarms about subjects, or all without any, and return them.

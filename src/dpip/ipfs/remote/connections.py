@@ -38,9 +38,8 @@ class HttpRequest:
 class ConnectionPool:
     """Connections to the host of `url` (http or https). The URL's path is a prefix of all targets.
 
-    `timeout` limits each wait for the network, in seconds. `tls` replaces the default TLS settings,
-    and `dial` the function that connects to a host and port. Raises OSError and HTTPException, as
-    `http.client` does.
+    `timeout` limits each wait for the network, in seconds. `dial` replaces the function that
+    connects to a host and port. Raises OSError and HTTPException, as `http.client` does.
     """
 
     def __init__(
@@ -48,14 +47,13 @@ class ConnectionPool:
         url: str,
         *,
         timeout: float = 30,
-        tls: ssl.SSLContext | None = None,
         dial: Dial | None = None,
     ) -> None:
         parts = urlsplit(url)
         if parts.scheme not in {"http", "https"} or not parts.hostname:
             raise InvalidArgument(f"{url!r} is not an http or https URL")
         secure = parts.scheme == "https"
-        self._tls = (tls or ssl.create_default_context()) if secure else None
+        self._tls = ssl.create_default_context() if secure else None
         self._host = parts.hostname
         self._port = parts.port or (443 if secure else 80)
         self._prefix = parts.path.rstrip("/")

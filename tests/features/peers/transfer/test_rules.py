@@ -61,11 +61,11 @@ def test_a_signature_is_valid_for_one_version_of_one_page() -> None:
 
 
 def test_addresses_of_peers() -> None:
-    assert not PeerAddresses(Settings(Path(), peer_networks=("10.0.0.0/8",))).is_allowed("10.0.0.1")
-    lan, cluster = (
-        PeerAddresses(Settings(Path(), lan=True)),
-        PeerAddresses(Settings(Path(), cluster="nodes")),
-    )
+    alone, lan, cluster = PeerAddresses(), PeerAddresses(), PeerAddresses()
+    alone.configure(Settings(Path(), peer_networks=("10.0.0.0/8",)))
+    lan.configure(Settings(Path(), lan=True))
+    cluster.configure(Settings(Path(), cluster="nodes"))
+    assert not alone.is_allowed("10.0.0.1")
     lan.interfaces = [ipaddress.IPv4Interface(text) for text in ("192.168.1.2/24", "8.8.8.1/24")]
     assert lan.is_allowed("192.168.1.9")
     assert not lan.is_allowed("10.0.0.1")

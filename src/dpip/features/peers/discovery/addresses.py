@@ -20,8 +20,8 @@ class PeerAddresses:
     none.
     """
 
-    def __init__(self, settings: Settings | None = None) -> None:
-        self.configure(settings)
+    def __init__(self) -> None:
+        self.configure(None)
 
     def configure(self, settings: Settings | None) -> None:
         """Apply settings, and forget what discovery has added."""
