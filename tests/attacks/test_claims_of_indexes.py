@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import re
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -169,11 +170,15 @@ def test_false_hash_of_one_index_does_not_fail_the_download_of_another(world: Wo
     world.upstream.add("lamp", LAMP)
     link = world.link("lamp")
     world.relay(f"{world.company.url}lamp/")
-    world.company.switches.wrong_bytes, world.company.switches.delay = True, 2.0
+    world.company.switches.wrong_bytes = True
+    world.company.switches.gate = gate = threading.Event()
     with ThreadPoolExecutor() as pool:
         pool.submit(world.relay, world.company.origin + FILE)
-        until(lambda: world.company.count("/packages/"))
-        assert world.get(link, {}) == (200, LAMP.content)
+        try:
+            until(lambda: world.company.count("/packages/"))
+            assert world.get(link, {}) == (200, LAMP.content)
+        finally:
+            gate.set()
 
 
 def test_json_api_of_the_public_index_is_not_asked_for_a_private_name(tmp_path: Path) -> None:

@@ -439,8 +439,7 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
         mirror.clock.time += 301
         mirror.index.gate = asyncio.Event()
         waiting = asyncio.create_task(pages.page("other"))
-        while mirror.index.asked["other"] < 3:  # noqa: ASYNC110 - there is no event
-            await asyncio.sleep(0)
+        await until_async(lambda: mirror.index.asked["other"] >= 3)
         skip_time(patient().stored_page)
         assert (await waiting).stale
         assert (await pages.page("thing")).stale

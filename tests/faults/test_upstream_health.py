@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import time
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -15,9 +14,14 @@ from tests.faults.test_disk_while_running import parts
 from tests.node.nodes import dpip, node
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.timeouts import expiring
 from tests.waiting import until
 
+from dpip.cache.configured import LONGEST_PAUSE
+
 pytestmark = pytest.mark.process
+PROMPT = expiring(upstream_check=0.01, page_retry=0)
+"""Variables for a node that soon asks a failing upstream again."""
 
 
 class OnePage(BaseHTTPRequestHandler):
@@ -46,8 +50,9 @@ def answering(port: int) -> Iterator[None]:
 
 
 def test_upstream_outage_and_recovery(tmp_path: Path) -> None:
+    assert LONGEST_PAUSE < 10, "seconds until a node notices that upstream is back"
     port = free_port()
-    with node(tmp_path, "--index-url", f"http://127.0.0.1:{port}/simple/") as running:
+    with node(tmp_path, "--index-url", f"http://127.0.0.1:{port}/simple/", **PROMPT) as running:
         assert parts(running) == []
         assert ask(f"{running.simple}demo/")[0] >= 400
         until(lambda: parts(running) == ["upstream"])
@@ -58,10 +63,8 @@ def test_upstream_outage_and_recovery(tmp_path: Path) -> None:
         assert "hint: " in said.stdout
         assert "/simple/demo/" in (tmp_path / "node.log").read_text()
         with answering(port):
-            back = time.monotonic()
             until(lambda: parts(running) == [])
             assert ask(f"{running.simple}demo/")[0] == 200
-            assert time.monotonic() - back < 10
         assert b"dpip_upstream_up 1.0" in ask(f"{running.url}/metrics")[1]
 
 
@@ -70,7 +73,7 @@ def errors(switches: Switches) -> None:
 
 
 def silence(switches: Switches) -> None:
-    switches.delay = 6.0
+    switches.delay = 3600
 
 
 @pytest.mark.parametrize("trouble", [errors, silence])
@@ -80,7 +83,7 @@ def test_an_upstream_that_answers_nothing_useful(
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"))
         flags = ("--index-url", index.url)
-        with node(tmp_path, *flags, DPIP_UPSTREAM_TIMEOUT="0.5") as running:
+        with node(tmp_path, *flags, DPIP_UPSTREAM_TIMEOUT="0.5", **PROMPT) as running:
             trouble(index.switches)
             assert ask(f"{running.simple}demo/")[0] >= 400
             until(lambda: parts(running) == ["upstream"])
@@ -91,7 +94,7 @@ def test_an_upstream_that_answers_nothing_useful(
 def test_a_name_that_became_private_is_not_asked_for_again(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.switches.status = 503
-        with node(tmp_path, "--index-url", index.url) as running:
+        with node(tmp_path, "--index-url", index.url, **PROMPT) as running:
             assert ask(f"{running.simple}acme-tool/")[0] >= 400
             assert parts(running) == ["upstream"]
             dpip("rules", "route", "set", "acme-tool", "private", DPIP_HOME=str(tmp_path))

@@ -126,24 +126,25 @@ def test_a_release_made_a_moment_ago_installs(
 def test_a_slow_upstream_is_no_outage_but_a_silent_one_is(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
-    environ = expiring(stored_page=Timeouts().stored_page)
-    with node(tmp_path / "home", "--index-url", index.url, **environ) as running:
+    assert Timeouts().slow_page < Timeouts().stored_page < 15, "pip waits for 15 seconds"
+    flags = ("--index-url", index.url)
+    with node(tmp_path, *flags, **expiring(slow_page=0.01)) as running:
         assert listed(running) == [OLD.filename]
         store(running, OLD)
         age_page(running)
-        index.switches.delay = 1.5
+        index.switches.delay = 0.1
         assert "x-dpip-stale" not in ask(f"{running.simple}demo/", REFRESH)[1]
         age_page(running)
-        index.switches.delay = 20
-        began = time.monotonic()
+    index.requests.clear()
+    index.switches.delay = 3600
+    with node(tmp_path, *flags, **expiring(stored_page=0.1)) as running:
         page, headers = ask(f"{running.simple}demo/", REFRESH)
-        assert 4.9 < time.monotonic() - began < 15, "pip waits for 15 seconds"
         assert headers["x-dpip-stale"] == "1"
         assert headers["cache-control"] == "no-cache"
         assert len(page["files"]) == 1
-        asked = index.count("/simple/demo/")
+        until(lambda: index.count("/simple/demo/"))
         listed(running, REFRESH)
-        assert index.count("/simple/demo/") == asked, "nobody waits while nothing is answered"
+        assert index.count("/simple/demo/") == 1, "nobody waits while nothing is answered"
 
 
 @pytest.mark.parametrize("outage", ["offline", "refused", "silent"])

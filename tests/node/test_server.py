@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from starlette.requests import Request
 from starlette.responses import Response
 from tests.simple.asking import monitored
+from tests.waiting import until_async
 
 from dpip.base.errors import PortTaken, UsageError
 from dpip.base.handlers.requests import BadRequest, resources
@@ -315,19 +316,23 @@ def test_an_early_response_arrives_while_the_client_still_sends() -> None:
 
 
 def test_a_client_that_asks_without_reading_fills_no_memory() -> None:
-    answered, begun = 0, asyncio.Event()
+    answered = 0
 
     async def small(scope: Any, receive: Any, send: Any) -> None:
         nonlocal answered
         await whole(send, b"a" * 30_000)
         answered += 1
-        begun.set()
 
     async def main() -> None:
         async with running(small, Limits(write_time=0.1)) as port, connected(port) as (_, writer):
             writer.write(get(close=False) * 2000)
-            await begun.wait()
-            await asyncio.sleep(0.5)
+
+            def is_reset() -> bool:
+                # A client that reads nothing notices the end only when it writes.
+                writer.write(b"\r\n")
+                return writer.is_closing()
+
+            await until_async(is_reset)
 
     asyncio.run(main())
     assert 0 < answered < 1000
@@ -508,21 +513,16 @@ def open_descriptors() -> int:
 def test_closed_connections_free_their_descriptors(tmp_path: Path) -> None:
     application, _ = file_application(tmp_path, 32 * 2**20)
 
-    async def main() -> int:
+    async def main() -> None:
         async with running(application) as port:
             before = open_descriptors()
             for _ in range(10):
                 async with connected(port) as (reader, writer):
                     writer.write(get())
                     await reader.readexactly(1000)
-            for _ in range(3000):
-                await asyncio.sleep(0.01)
-                after = open_descriptors()
-                if after <= before:
-                    break
-            return after - before
+            await until_async(lambda: open_descriptors() <= before)
 
-    assert asyncio.run(main()) <= 0
+    asyncio.run(main())
 
 
 def test_a_small_response_is_sent_whole_or_not_at_all() -> None:
@@ -598,8 +598,11 @@ def test_stopping_lets_responses_finish_and_refuses_new_clients() -> None:
 
 
 def test_stopping_does_not_wait_for_ever() -> None:
+    begun = asyncio.Event()
+
     async def never(scope: Any, receive: Any, send: Any) -> None:
-        await asyncio.sleep(60)
+        begun.set()
+        await asyncio.Event().wait()
 
     async def main() -> None:
         async with asyncio.timeout(30):
@@ -608,7 +611,7 @@ def test_stopping_does_not_wait_for_ever() -> None:
                 connected(port) as (_, writer),
             ):
                 writer.write(get())
-                await asyncio.sleep(0.05)
+                await begun.wait()
             writer.close()
 
     asyncio.run(main())

@@ -157,6 +157,8 @@ class Switches:
     """Close each connection without a response. Open connections outlast `stop`."""
     delay: float = 0.0
     """Delay before each response in seconds."""
+    gate: threading.Event | None = None
+    """Hold each response back until this event."""
     truncate: int | None = None
     """Close the connection after this many bytes of a file, in spite of Content-Length."""
     truncate_times: int = -1
@@ -369,6 +371,8 @@ class IndexHandler(BaseHTTPRequestHandler):
         fixture.requests.append(Seen(self.command, path, headers))
         if switches.delay:
             time.sleep(switches.delay)
+        if (gate := switches.gate) is not None:
+            gate.wait()
         if switches.hangs_up:
             self.close_connection = True
             return None

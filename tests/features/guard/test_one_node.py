@@ -77,7 +77,7 @@ def test_cooldown_its_remedy_and_hashed_requirements(home: Path) -> None:
     command(home, "rules", "allow", "demo==2.0", "--for", "3d", "--why", "urgent fix")
     assert "demo==2.0" in dpip("resolve", "demo").stdout
     command(home, "rules", "allow", "demo==2.0", "--for", "1s", "--why", "a moment")
-    until(lambda: filenames(url, "demo") == [OLD.filename], 50)
+    until(lambda: filenames(url, "demo") == [OLD.filename])
     assert command(home, "rules", "--json") == []
     assert "urgent fix" in command(home, "rules", "--log")
     assert "urgent fix" in (home / "node.log").read_text()

@@ -15,7 +15,7 @@ from typing import Any
 
 from tests.node.nodes import NodeProcess, node_process
 from tests.simple.fixture_index import FixtureIndex
-from tests.waiting import until
+from tests.waiting import PATIENCE, until
 
 
 def fetch(url: str, **headers: str) -> bytes:
@@ -88,7 +88,7 @@ class Network:
             node_process(was.home, *contact, *flags, "--name", was.home.name, port=port, **environ)
         )
 
-    def spread(self, seen: Callable[[str], bool], seconds: float = 60.0) -> float:
+    def spread(self, seen: Callable[[str], bool], seconds: float = PATIENCE) -> float:
         """Return the seconds until all nodes satisfy a condition."""
         begun = time.monotonic()
         for one in self.nodes:

@@ -3,6 +3,7 @@ from __future__ import annotations
 import json
 import random
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.features.peers.processes import fetch, filenames, page, rid
@@ -11,6 +12,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.base.units import format_size
+from dpip.features.peers.news.handlers import NewsHandlers
+from dpip.features.peers.news.rids import PypiProject
 from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
@@ -37,7 +40,9 @@ def test_node_without_upstream_serves_news_of_a_trusted_node(tmp_path: Path) -> 
 
 
 def test_untrusted_node_changes_nothing(tmp_path: Path) -> None:
+    real = NewsHandlers._pass_hint
     with (
+        patch.object(NewsHandlers, "_pass_hint", autospec=True, side_effect=real) as passed_on,
         FixtureIndex() as index,
         node(tmp_path / "a", "--index-url", index.url) as a,
         node(tmp_path / "b", "--offline", "--first-contact", a.url) as b,
@@ -48,6 +53,9 @@ def test_untrusted_node_changes_nothing(tmp_path: Path) -> None:
         index.add("demo", wheel("demo", "1.0"))
         assert filenames(a.url, "demo")
         until(lambda: filenames(c.url, "demo"))
+        # Only `b` takes the news for a hint. That of the files has come before that of the project.
+        project = PypiProject("demo")
+        until(lambda: any(call.args[1].rid == project for call in list(passed_on.call_args_list)))
         assert filenames(b.url, "demo") == []
 
 

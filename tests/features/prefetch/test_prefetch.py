@@ -344,7 +344,7 @@ def test_extras_that_exclude_each_other_are_fetched_apart(
 
 def test_an_interrupted_run_is_continued(index: FixtureIndex, tmp_path: Path) -> None:
     index.add("large", wheel("large", "1.0", size=4_000_000))
-    index.switches.slow_piece = 0.1
+    index.switches.slow_piece = 0.5  # half a minute in all
     home, project = tmp_path / "home", requirements(tmp_path / "project", "large\n")
     command = [sys.executable, "-m", "dpip", "prefetch", "--home", str(home), str(project)]
     with node(home, "--index-url", index.url):

@@ -77,7 +77,7 @@ def test_with_the_built_in_engine(tmp_path: Path) -> None:
         with node_process(b, *NO_UPSTREAM) as follower:
             assert installs(follower.simple, tmp_path / "at-b")
             publisher.kill()
-            until(lambda: serves(f"{follower.url}/ipns/{name}"), 60)
+            until(lambda: serves(f"{follower.url}/ipns/{name}"))
     run(b, "store", "gc", "--grace", "0")
     with node_process(b, *NO_UPSTREAM) as follower:
         assert installs(f"{follower.url}/ipns/{name}/", tmp_path / "plain")
@@ -93,7 +93,7 @@ def test_with_the_built_in_engine(tmp_path: Path) -> None:
                 assert b"followed indexes" in answer.read()
         run(tmp_path / "d", "index", "use", name)
         with node_process(tmp_path / "d", *NO_UPSTREAM, "--first-contact", follower.url) as peer:
-            until(lambda: ask(tmp_path / "d", "index", "list")[0]["root"], 60)
+            until(lambda: ask(tmp_path / "d", "index", "list")[0]["root"])
             assert DEMO.sha256.encode() in get(f"{peer.simple}demo/")
 
 
@@ -180,7 +180,7 @@ def test_with_kubo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def join(daemon: scratch.Kubo, to: scratch.Kubo) -> None:
         swarms.connect(daemon, to)
         for one in (daemon, to):
-            until(lambda: b'"ID"' in one.rpc("stats/dht"), 60)  # noqa: B023 - called at once
+            until(lambda: b'"ID"' in one.rpc("stats/dht"))  # noqa: B023 - called at once
 
     with contextlib.ExitStack() as stack:
         for daemon in (at_a, at_b, at_c):
