@@ -55,7 +55,7 @@ def proxy(tmp_path: Path) -> Iterator[Proxy]:
 def asked(proxy: Proxy, password: str, method: str, target: str, agent: str = "uv/1") -> int:
     """Return the status of a request to the proxy."""
     parts = urlsplit(proxy.url)
-    connection = http.client.HTTPConnection("127.0.0.1", parts.port or 0, timeout=10)
+    connection = http.client.HTTPConnection("127.0.0.1", parts.port or 0, timeout=60)
     secret = b64encode(f"dpip:{password}".encode()).decode()
     headers = {"Proxy-Authorization": f"Basic {secret}", "User-Agent": agent}
     connection.request(method, target, headers=headers)

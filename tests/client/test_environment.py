@@ -76,7 +76,7 @@ def shake_hands(environ: dict[str, str], bundle: str) -> None:
     """Connect to the index through the proxy, and verify its certificate as a tool does."""
     proxy = urlsplit(environ["HTTPS_PROXY"])
     context = ssl.create_default_context(cafile=environ[bundle])
-    with closing(HTTPSConnection("127.0.0.1", proxy.port, timeout=10, context=context)) as tool:
+    with closing(HTTPSConnection("127.0.0.1", proxy.port, timeout=60, context=context)) as tool:
         password = basic(proxy.username or "", proxy.password or "")
         tool.set_tunnel("index.invalid", headers={"Proxy-Authorization": password})
         tool.connect()

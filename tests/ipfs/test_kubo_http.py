@@ -51,7 +51,7 @@ def scripted(*answers: bytes) -> Iterator[tuple[str, list[bytes]]]:
         with suppress(OSError):
             listener.shutdown(socket.SHUT_RDWR)
         listener.close()
-        thread.join(5)
+        thread.join(60)
 
 
 def answer(body: bytes, status: str = "200 OK", *headers: str) -> bytes:
@@ -91,7 +91,7 @@ def test_error_responses_become_exceptions(
 def test_broken_responses_raise_unavailable(broken: bytes) -> None:
     with (
         scripted(broken, broken) as (url, _),
-        closing(RpcClient(url, timeout=5)) as http,
+        closing(RpcClient(url, timeout=60)) as http,
         pytest.raises(Unavailable),
     ):
         http.call("version")

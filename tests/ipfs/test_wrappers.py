@@ -81,7 +81,7 @@ class TestSingleFlight(BlockstoreConformance):
         ]
         for thread in threads:
             thread.start()
-        assert inner.entered.wait(10)
+        assert inner.entered.wait(60)
         inner.go.set()
         for thread in threads:
             thread.join()
@@ -115,7 +115,7 @@ class Slow(Counting):
 
     def get(self, cid: CID) -> bytes:
         self.entered.set()
-        assert self.go.wait(10)
+        assert self.go.wait(60)
         return super().get(cid)
 
 

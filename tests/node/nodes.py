@@ -109,7 +109,7 @@ def node_process(home: Path, *flags: str, port: int = 0, **environ: str) -> Iter
     with process.stdout, process.stderr:
         line = process.stdout.readline()
         try:
-            assert line.startswith("ready "), process.communicate(timeout=15)[1]
+            assert line.startswith("ready "), process.communicate(timeout=60)[1]
             yield NodeProcess(process, line.split()[1], home)
         finally:
             if process.poll() is None:

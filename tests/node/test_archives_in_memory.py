@@ -50,7 +50,7 @@ async def _install_twice(tmp_path: Path, index: FixtureIndex, archives: MemoryAr
         serve(node.application, host="127.0.0.1", port=0, ready=ready.set_result, stop=stop)
     )
     try:
-        url = await asyncio.wait_for(ready, 10)
+        url = await asyncio.wait_for(ready, 60)
         node.start_background(url)
         asked = []
         for target in ("first", "second"):

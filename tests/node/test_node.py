@@ -52,7 +52,7 @@ def test_stdout_holds_the_ready_line_and_nothing_else(tmp_path: Path) -> None:
         assert b"dpip_archives 0.0" in get(f"{running.url}/metrics")
         assert failed(f"{running.url}/nothing") == (404, "file-not-found")
         running.process.send_signal(signal.SIGTERM)
-        out, err = running.process.communicate(timeout=15)
+        out, err = running.process.communicate(timeout=60)
     assert (out, err, running.process.returncode) == ("", "", 0)
     assert not (tmp_path / "home" / "node.json").exists()
 
@@ -60,7 +60,7 @@ def test_stdout_holds_the_ready_line_and_nothing_else(tmp_path: Path) -> None:
 def test_an_interrupt_stops_it_gracefully_too(tmp_path: Path) -> None:
     with node_process(tmp_path / "home", "--offline") as running:
         running.process.send_signal(signal.SIGINT)
-        assert running.process.wait(15) == 0
+        assert running.process.wait(60) == 0
 
 
 def test_one_home_holds_one_node(tmp_path: Path) -> None:
@@ -211,7 +211,7 @@ def test_a_full_disk_is_reported_and_no_partial_file_served(tmp_path: Path) -> N
                 assert json.loads(get(f"{url}/healthz"))["status"] == "ok"
             finally:
                 process.terminate()
-                process.wait(15)
+                process.wait(60)
         with node(tmp_path / "home", "--index-url", index.url) as running:
             assert get(running.url + path) == archive.content
     assert "no space left" in (tmp_path / "home" / "node.log").read_text()

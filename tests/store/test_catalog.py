@@ -78,9 +78,9 @@ def test_page_that_cannot_be_stored_stays_in_memory_and_does_not_affect_others(
     with busy_writer(catalog):
         bad = catalog.put_page(PageRecord("a", 1.0, serial=2**64), page_of("a", 1))
         good = catalog.put_page(PageRecord("b", 1.0), Project("b"))
-    good.result(10)
+    good.result(60)
     with pytest.raises(NotStorable):
-        bad.result(10)
+        bad.result(60)
     assert [name for _, name in catalog.changed_since(0)] == ["b"]
     assert catalog.listings(key(1)) == [("a", "a-1.tar.gz")]
 

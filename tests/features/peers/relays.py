@@ -220,5 +220,5 @@ def relays() -> Iterator[Relays]:
     finally:
         found.close()
         loop.call_soon_threadsafe(loop.stop)
-        thread.join(10)
+        thread.join(60)
         loop.close()

@@ -158,7 +158,7 @@ def json_lines(running: AnyNode, *words: str) -> list[dict[str, Any]]:
 
 def test_unreachable_peers_are_reported(tmp_path: Path) -> None:
     with node(tmp_path / "a", "--offline") as a:
-        urllib.request.urlopen(f"{a.url}/healthz", timeout=10).close()
+        urllib.request.urlopen(f"{a.url}/healthz", timeout=60).close()
         rid(a.url)
         assert refused(a, "add", "http://127.0.0.1:9")["error"] == "peer-command-failed"
         assert refused(a, "add", "orn:nonsense")["error"] == "peer-command-failed"

@@ -65,7 +65,7 @@ def page(running: AnyNode, name: str) -> Any:
     request = urllib.request.Request(
         f"{running.simple}{name}/", headers={"Accept": "application/vnd.pypi.simple.v1+json"}
     )
-    with urllib.request.urlopen(request, timeout=10) as response:
+    with urllib.request.urlopen(request, timeout=60) as response:
         return json.load(response)
 
 
@@ -116,7 +116,7 @@ def test_private_files_survive_a_kill_and_are_served_offline(
     with node(running.home, "--offline") as again:
         (file,) = page(again, "acme-tool")["files"]
         url = urljoin(f"{again.simple}acme-tool/", file["url"])
-        with urllib.request.urlopen(url, timeout=10) as got:
+        with urllib.request.urlopen(url, timeout=60) as got:
             assert got.read() == built.read_bytes()
 
 

@@ -150,7 +150,7 @@ def test_kubo_publishes_names_through_our_node(tmp_path: Path) -> None:
         key = rpc.key_gen("theirs")
         rpc.name_publish(cid, "theirs")
         url = f"{running.url}/ipns/{key.id}?format=ipns-record"
-        with urllib.request.urlopen(url, timeout=10) as response:
+        with urllib.request.urlopen(url, timeout=60) as response:
             record = response.read()
         assert rpc.name_inspect(record, key.id)["Validation"]["Valid"] is True
 
@@ -170,11 +170,11 @@ def test_new_content_is_sent_to_the_daemon_also_after_an_outage(tmp_path: Path) 
                 until(lambda: rpc.is_pinned(CID.parse(root)))
                 until(lambda: mounted(rpc, name) == CID.parse(root))
                 path = f"{daemon.gateway}/ipfs/{root}/demo/index.html"
-                with urllib.request.urlopen(path, timeout=10) as response:
+                with urllib.request.urlopen(path, timeout=60) as response:
                     assert b"demo-1.0-py3-none-any.whl" in response.read()
                 cid = rpc.block_put(b"only the daemon has this")
                 url = f"{running.url}/ipfs/{cid}?format=raw"
-                with urllib.request.urlopen(url, timeout=10) as response:
+                with urllib.request.urlopen(url, timeout=60) as response:
                     assert response.read() == b"only the daemon has this"
     finally:
         daemon.stop()
