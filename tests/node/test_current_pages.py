@@ -53,10 +53,14 @@ def listed(running: LocalNode, headers: dict[str, str] | None = None) -> list[st
     return [file["filename"] for file in ask(f"{running.simple}demo/", headers)[0]["files"]]
 
 
-def store(running: LocalNode, archive: Archive) -> None:
+def download(running: LocalNode, archive: Archive) -> None:
     url = f"{running.url}/files/{archive.sha256}/{archive.filename}"
     with urllib.request.urlopen(url, timeout=30) as response:
         assert response.read() == archive.content
+
+
+def store(running: LocalNode, archive: Archive) -> None:
+    download(running, archive)
     # Clients do not wait for the catalog.
     running.wait_until_idle()
 
@@ -160,7 +164,7 @@ def test_an_outage_page_lists_what_can_be_served(
         store(running, built)
     if outage == "refused":
         index.stop()
-    index.switches.delay = 60 if outage == "silent" else 0
+    index.switches.delay = 3600 if outage == "silent" else 0
     flags = ["--offline"] if outage == "offline" else ["--index-url", index.url]
     environ = expiring(stored_page=0.1) if outage == "silent" else {}
     with node(tmp_path, *flags, DPIP_PAGE_MAX_AGE="0", **environ) as running:
@@ -169,7 +173,7 @@ def test_an_outage_page_lists_what_can_be_served(
         assert [file["filename"] for file in page["files"]] == [OLD.filename, built.filename]
         assert page["versions"] == ["1.0", "1.5"]
         assert headers["cache-control"] == "no-cache"
-        store(running, OLD)
+        download(running, OLD)
     if outage == "offline":
         with node(tmp_path, "--index-url", index.url) as running:
             known = {**REFRESH, "If-None-Match": headers["etag"]}
