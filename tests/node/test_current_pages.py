@@ -53,10 +53,14 @@ def listed(running: LocalNode, headers: dict[str, str] | None = None) -> list[st
     return [file["filename"] for file in ask(f"{running.simple}demo/", headers)[0]["files"]]
 
 
-def store(running: LocalNode, archive: Archive) -> None:
+def download(running: LocalNode, archive: Archive) -> None:
     url = f"{running.url}/files/{archive.sha256}/{archive.filename}"
     with urllib.request.urlopen(url, timeout=30) as response:
         assert response.read() == archive.content
+
+
+def store(running: LocalNode, archive: Archive) -> None:
+    download(running, archive)
     # Clients do not wait for the catalog.
     running.wait_until_idle()
 
@@ -86,11 +90,10 @@ def test_a_page_is_confirmed_once_for_an_install(tmp_path: Path, index: FixtureI
         assert requests_after_asking(time.time()) == 2
 
 
-def test_refreshing_clients_see_a_new_release(
-    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("dpip.node.pages.CONFIRMED_FOR", 90)
-    with node(tmp_path / "home", "--index-url", index.url) as running:
+def test_refreshing_clients_see_a_new_release(tmp_path: Path, index: FixtureIndex) -> None:
+    with node(
+        tmp_path / "home", "--index-url", index.url, **expiring(confirmed_page=90)
+    ) as running:
         known = listed(running)
         for directive, release in (("max-age=0", NEW), ("no-cache", wheel("demo", "3.0"))):
             age_page(running)
@@ -127,24 +130,25 @@ def test_a_release_made_a_moment_ago_installs(
 def test_a_slow_upstream_is_no_outage_but_a_silent_one_is(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
-    environ = expiring(stored_page=Timeouts().stored_page)
-    with node(tmp_path / "home", "--index-url", index.url, **environ) as running:
+    assert Timeouts().slow_page < Timeouts().stored_page < 15, "pip waits for 15 seconds"
+    flags = ("--index-url", index.url)
+    with node(tmp_path, *flags, **expiring(slow_page=0.01)) as running:
         assert listed(running) == [OLD.filename]
         store(running, OLD)
         age_page(running)
-        index.switches.delay = 1.5
+        index.switches.delay = 0.1
         assert "x-dpip-stale" not in ask(f"{running.simple}demo/", REFRESH)[1]
         age_page(running)
-        index.switches.delay = 20
-        began = time.monotonic()
+    index.requests.clear()
+    index.switches.delay = 3600
+    with node(tmp_path, *flags, **expiring(stored_page=0.1)) as running:
         page, headers = ask(f"{running.simple}demo/", REFRESH)
-        assert 4.9 < time.monotonic() - began < 15, "pip waits for 15 seconds"
         assert headers["x-dpip-stale"] == "1"
         assert headers["cache-control"] == "no-cache"
         assert len(page["files"]) == 1
-        asked = index.count("/simple/demo/")
+        until(lambda: index.count("/simple/demo/"))
         listed(running, REFRESH)
-        assert index.count("/simple/demo/") == asked, "nobody waits while nothing is answered"
+        assert index.count("/simple/demo/") == 1, "nobody waits while nothing is answered"
 
 
 @pytest.mark.parametrize("outage", ["offline", "refused", "silent"])
@@ -160,7 +164,7 @@ def test_an_outage_page_lists_what_can_be_served(
         store(running, built)
     if outage == "refused":
         index.stop()
-    index.switches.delay = 60 if outage == "silent" else 0
+    index.switches.delay = 3600 if outage == "silent" else 0
     flags = ["--offline"] if outage == "offline" else ["--index-url", index.url]
     environ = expiring(stored_page=0.1) if outage == "silent" else {}
     with node(tmp_path, *flags, DPIP_PAGE_MAX_AGE="0", **environ) as running:
@@ -169,7 +173,7 @@ def test_an_outage_page_lists_what_can_be_served(
         assert [file["filename"] for file in page["files"]] == [OLD.filename, built.filename]
         assert page["versions"] == ["1.0", "1.5"]
         assert headers["cache-control"] == "no-cache"
-        store(running, OLD)
+        download(running, OLD)
     if outage == "offline":
         with node(tmp_path, "--index-url", index.url) as running:
             known = {**REFRESH, "If-None-Match": headers["etag"]}

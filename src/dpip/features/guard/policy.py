@@ -53,8 +53,6 @@ if TYPE_CHECKING:
     from dpip.store.state import State
 
 log = logging.getLogger(__name__)
-CHECK_AGE = 0.5
-"""Seconds for which the decision about a file is reused, unless a rule changes."""
 MAX_REMEMBERED = 20_000
 _NO_INDEX = frozenset({PRIVATE, TEAM})
 """Sources that have no cooldown and raise no alarms here."""
@@ -139,6 +137,10 @@ class GuardPolicy:
             self._position, self._state = position, state
             self.version += 1
 
+    def period(self) -> tuple[int, float]:
+        """Return a value that stays the same for as long as a decision may be reused."""
+        return self.version, time.monotonic() // self._settings.timeouts.file_decision
+
     async def wait_for_feeds(self) -> None:
         """Wait until a new node has tried to load its feeds."""
         if not self.feeds_tried.is_set():
@@ -194,12 +196,10 @@ class Guard:
         catalog: Catalog,
         source_of: Callable[[str], str],
         upstream: Callable[[], str] = str,
-        now: Callable[[], float] = time.time,
     ) -> None:
         self.policy = policy
         self.catalog = catalog
         self.source_of = source_of
-        self.now = now
         self._upstream = upstream
         self._checked: dict[tuple[str, str], Notice | None] = {}
         self._checked_at = (0, 0.0)
@@ -243,7 +243,7 @@ class Guard:
 
     def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the decisions about files of a page."""
-        now = self.now()
+        now = time.time()
         if rules.cooldown and not all(file.upload_time for file in files):
             rules = replace(rules, arrivals=self.catalog.arrivals(rules.name))
         return rules.decide(files, now)
@@ -294,9 +294,8 @@ class Guard:
     async def check(self, key: str, filename: str) -> Notice | None:
         """Raise PackageBlocked if a file must not be served; else return its warning, if any."""
         await self.policy.wait_for_feeds()
-        moment_ = (self.policy.version, time.monotonic() // CHECK_AGE)
-        if moment_ != self._checked_at:
-            self._checked, self._checked_at = {}, moment_
+        if (period := self.policy.period()) != self._checked_at:
+            self._checked, self._checked_at = {}, period
         if (key, filename) not in self._checked or self.depends_on_download(key):
             self._checked[key, filename] = self.about_file(key, filename)
         notice = self._checked[key, filename]
@@ -367,7 +366,7 @@ class Guard:
         name = project_from_filename(filename)
         if not self.policy.longest_cooldown or name is None:
             return None
-        state = (self.policy.version, self.catalog.revision(name), self.now() // 60)
+        state = (self.policy.version, self.catalog.revision(name), time.time() // 60)
         known = self._young.get(name)
         if known is None or known[0] != state:
             found = await asyncio.to_thread(self.decisions, name)
@@ -378,7 +377,7 @@ class Guard:
             young |= {each: alarms.age_unknown(name, each) for each in unknown}
             known = self._young[name] = state, young
         notice = known[1].get(filename)
-        return notice if notice and (notice.until or inf) > self.now() else None
+        return notice if notice and (notice.until or inf) > time.time() else None
 
     def known_files(self, name: str) -> list[tuple[str, str, str]]:
         """Return (key, SHA-256 or key, file name) of all files that a project has or had."""
