@@ -597,6 +597,23 @@ def test_stopping_lets_responses_finish_and_refuses_new_clients() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("turns", range(6))
+def test_a_client_that_arrives_as_the_server_stops_is_closed(turns: int) -> None:
+    """A socket that is merely dropped causes a ResourceWarning, which fails the test."""
+
+    async def hello(scope: Any, receive: Any, send: Any) -> None:
+        await whole(send, HELLO)
+
+    async def main() -> None:
+        with socket.socket() as client:
+            async with running(hello) as port:
+                client.connect(("127.0.0.1", port))
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+
+    asyncio.run(main())
+
+
 def test_stopping_does_not_wait_for_ever() -> None:
     begun = asyncio.Event()
 

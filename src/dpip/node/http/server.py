@@ -7,6 +7,7 @@ import errno
 import logging
 import socket
 import ssl
+import sys
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -136,7 +137,7 @@ async def _accept(
     try:
         while True:
             try:
-                admit(*await loop.sock_accept(listener))
+                admit(*await _next_client(listener))
                 for _ in range(ACCEPT_BATCH):
                     admit(*listener.accept())
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
@@ -154,6 +155,22 @@ async def _accept(
         for task in entering:
             task.cancel()
         await asyncio.gather(*entering, return_exceptions=True)
+
+
+async def _next_client(listener: socket.socket) -> tuple[socket.socket, tuple[Any, ...]]:
+    """Wait for a client, and accept it. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    if sys.platform == "win32":
+        # Its event loop cannot wait for a socket without using it.
+        return await loop.sock_accept(listener)
+    # `sock_accept` loses the client if the server stops just as it has arrived.
+    arrived = asyncio.Event()
+    loop.add_reader(listener.fileno(), arrived.set)
+    try:
+        await arrived.wait()
+    finally:
+        loop.remove_reader(listener.fileno())
+    return listener.accept()
 
 
 def _url(scheme: str, host: str, listener: socket.socket) -> str:
