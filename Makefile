@@ -11,7 +11,8 @@ STAMP := $(VENV)/.installed
 # Tests and benchmarks start many processes, which must not compile dpip each time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: environment demo docs test fix lint types types-dpip types-koinode imports unit
+.PHONY: environment demo docs test fix lint types types-dpip types-koinode imports
+.PHONY: unit unit-dpip unit-koinode
 .PHONY: test-processes test-full test-outside soak fuzz simulate clean lock newest test-newest
 
 $(VENV)/.complete: $(LOCKS)/dev.txt
@@ -29,8 +30,8 @@ demo: $(STAMP)
 	@$(BIN)/python -m demo
 
 test: $(STAMP)
-	@$(MAKE) --no-print-directory -j 2 lint types imports
-	@$(MAKE) --no-print-directory unit
+	@$(MAKE) --no-print-directory -j 2 lint types-dpip unit-koinode types-koinode imports
+	@$(MAKE) --no-print-directory unit-dpip
 
 lint: $(STAMP)
 	$(BIN)/ruff check
@@ -82,9 +83,13 @@ imports: $(STAMP)
 WORKERS = $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
 PYTEST = $(abspath $(BIN))/python -m pytest -q -n $(WORKERS) --dist worksteal
 
-unit: $(STAMP)
+unit: unit-dpip unit-koinode
+
+unit-dpip: $(STAMP)
 	$(PYTEST)
-	cd koinode && $(PYTEST)
+
+unit-koinode: $(STAMP)
+	cd koinode && $(PYTEST) -n 2
 
 test-processes: $(STAMP)
 	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
@@ -97,8 +102,7 @@ test-full: $(STAMP)
 
 # Windows under Wine, and the conditions of a Mac: see docs/development/platforms.md.
 .PHONY: types-platforms test-without-proc test-windows test-windows-short test-platforms
-WINE_PYTEST := DPIP_PEERS=$(TOOLS) $(BIN)/python scripts/wine.py -m pytest -q --dist worksteal \
-	-p no:schemathesis
+WINE_PYTEST := DPIP_PEERS=$(TOOLS) $(BIN)/python scripts/wine.py -m pytest -q --dist worksteal
 test-platforms: types-platforms test-without-proc test-windows-short
 
 types-platforms: $(STAMP)

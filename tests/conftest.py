@@ -12,6 +12,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import signal
 import sys
@@ -67,6 +68,30 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError(loopback_only.WITHOUT_NAMESPACE)
     if not hasattr(config, "workerinput"):
         sys.stderr.write(f"note: {loopback_only.WITHOUT_NAMESPACE}\n")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Spare the garbage collector the modules and the tests, which stay until the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
+    """Apply the mark `full_except` to the cases of one test function."""
+    cases = yield
+    if isinstance(cases, list) and cases and (mark := cases[0].get_closest_marker("full_except")):
+        by_id = {case.callspec.id: case for case in cases}
+        if unknown := set(mark.args) - by_id.keys():
+            raise LookupError(f"{cases[0].originalname} has no case {unknown}, only {[*by_id]}")
+        for name in by_id.keys() - set(mark.args):
+            by_id[name].add_marker("full")
+    return cases
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

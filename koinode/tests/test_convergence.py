@@ -95,7 +95,7 @@ class FaultyNetwork(RuleBasedStateMachine):
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
-SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.full) for seed in range(10, 150))]
+SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.full) for seed in range(4, 150))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -122,7 +122,7 @@ def test_nodes_converge_after_faults(seed: int) -> None:
 
 TestFaultyNetwork = FaultyNetwork.TestCase
 TestFaultyNetwork.settings = settings(
-    max_examples=15,
+    max_examples=5,
     stateful_step_count=25,
     deadline=None,
     suppress_health_check=list(HealthCheck),

@@ -128,6 +128,7 @@ def test_a_proposal_of_a_node_whose_clock_is_ahead_is_approved(node: NodeInterfa
         until(lambda: ("UPDATE", rid) in {(e["event_type"], e["rid"]) for e in peer.heard})
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("by", ["URL", "RID@URL"])
 def test_node_rejoins_a_coordinator_that_sent_forget(tmp_path: Path, by: str) -> None:
     options = {"allow_unsigned": False, "event": [KoiNetNode], "handlers": coordinator_handlers}

@@ -4,6 +4,7 @@ import sqlite3
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -18,7 +19,6 @@ from koinode.testing import Ring
 if TYPE_CHECKING:
     from pathlib import Path
 
-    import pytest
 
 NOTE = RIDType.from_string("orn:test.note")
 OTHER = RIDType.from_string("orn:test.other")
@@ -175,6 +175,7 @@ def missed(ring: Ring, *, known: int, changed: int, forgotten: int) -> None:
     ring[0].network.outbox.drop(ring[1].identity.rid)
 
 
+@pytest.mark.full
 def test_catch_up_transfers_only_changes(tmp_path: Path) -> None:
     known = 10_000
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:

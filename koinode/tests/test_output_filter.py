@@ -132,6 +132,7 @@ def test_own_edge_is_sent_by_this_node(node: NodeInterface) -> None:
     assert targets(node, kobj) == {A}
 
 
+@pytest.mark.full
 def test_a_mesh_is_not_flooded_while_it_forms(tmp_path: Path) -> None:
     count = 10
     with Ring(count, tmp_path, rid_types=[NOTE]) as ring:

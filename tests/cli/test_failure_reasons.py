@@ -54,6 +54,7 @@ def reasons(environ: dict[str, str], *words: str) -> list[str]:
     return [line for line in done.stderr.splitlines() if line.startswith("dpip: ")]
 
 
+@pytest.mark.full
 def test_a_project_or_a_version_that_a_mirror_excludes(environ: dict[str, str]) -> None:
     home = Path(os.environ["DPIP_HOME"])
     home.mkdir()
@@ -82,6 +83,7 @@ def test_a_stored_file_that_the_disk_has_damaged(environ: dict[str, str]) -> Non
     assert dpip(*download, **environ).returncode == 0
 
 
+@pytest.mark.full
 def test_a_project_that_is_only_on_another_index(environ: dict[str, str]) -> None:
     with FixtureIndex() as company:
         company.add("acme", wheel("acme", "1.0"))
@@ -108,6 +110,7 @@ def test_a_project_that_a_peer_has_who_is_not_trusted(
             [line] = reasons(environ, "download", "demo")
 
 
+@pytest.mark.full
 def test_resolve_says_that_the_network_is_gone(
     environ: dict[str, str], index: FixtureIndex
 ) -> None:

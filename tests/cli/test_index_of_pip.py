@@ -50,6 +50,7 @@ def served(*command: str, **variables: str) -> list[str]:
     return filenames(json.loads(done.stdout)["url"], "lamp")
 
 
+@pytest.mark.full_except("PIP_INDEX_URL")
 @pytest.mark.parametrize("variable", ["PIP_INDEX_URL", "PIP_CONFIG_FILE"])
 def test_a_node_that_is_started_by_hand(company: FixtureIndex, variable: str) -> None:
     Path("company.conf").write_text(f"[install]\nindex-url = {company.url}\n")

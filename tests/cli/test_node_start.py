@@ -42,6 +42,7 @@ def download(folder: Path, **variables: str) -> list[str]:
     return [path.name.split("-")[1] for path in folder.glob("*")] if not done.returncode else []
 
 
+@pytest.mark.full_except("PIP_INDEX_URL")
 @pytest.mark.parametrize("variable", ["PIP_INDEX_URL", "DPIP_INDEX_URL"])
 def test_index_of_one_command_is_not_used_for_the_next(
     public: PublicIndex, stranger: FixtureIndex, tmp_path: Path, variable: str
@@ -63,6 +64,7 @@ def test_trusted_host_of_one_command_is_not_trusted_for_the_next(
     assert download(tmp_path / "second") == []
 
 
+@pytest.mark.full
 def test_cooldown_of_one_command_ends_with_it(public: PublicIndex, tmp_path: Path) -> None:
     assert dpip("config", "set", "cooldown", "5000 weeks").returncode == 0
     assert download(tmp_path / "first", DPIP_COOLDOWN="0") == ["1.0"]

@@ -70,6 +70,7 @@ def test_install_starts_a_node_and_goes_through_it(
     assert with_other.stdout.startswith("http://dpip:")
 
 
+@pytest.mark.full
 def test_problems_of_the_node_are_printed_after_a_failed_command(
     project: dict[str, str], index: FixtureIndex
 ) -> None:
@@ -92,6 +93,7 @@ def test_problems_of_the_node_are_printed_after_a_failed_command(
     assert dpip("run", "--", "true", **project).stderr == ""
 
 
+@pytest.mark.full
 def test_without_a_node_pip_has_the_users_own_settings(
     project: dict[str, str], index: FixtureIndex, tmp_path: Path
 ) -> None:
@@ -106,6 +108,7 @@ def test_without_a_node_pip_has_the_users_own_settings(
     assert installed(project)["demo"] == "1.1"
 
 
+@pytest.mark.full
 def test_a_taken_port_does_not_bypass_the_node(
     project: dict[str, str], index: FixtureIndex
 ) -> None:

@@ -52,6 +52,7 @@ def tagged(name: str, version: str, tag: str) -> Archive:
     return replace(built, filename=f"{name}-{version}-{tag}.whl")
 
 
+@pytest.mark.full
 def test_wheels_are_chosen_as_by_pip(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -84,6 +84,7 @@ def pip(*words: str) -> subprocess.CompletedProcess[str]:
     return run(sys.executable, "-m", "pip", *words)
 
 
+@pytest.mark.full
 def test_a_login_in_netrc_is_not_sent_to_the_node(user: Path) -> None:
     """It is meant for other servers, and the node would refuse it."""
     (user / ".netrc").write_text("default login anonymous password me@example.org\n")
@@ -135,6 +136,7 @@ def test_plain_pip_and_uv_use_the_node_until_it_is_undone(user: Path, index: Pub
     assert dpip("setup", "--undo").stdout == "Nothing to undo\n"
 
 
+@pytest.mark.full
 def test_uv_in_a_home_with_private_packages(
     user: Path, index: PublicIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -160,6 +162,7 @@ def test_uv_in_a_home_with_private_packages(
     assert index.count("/simple/acme") == 0
 
 
+@pytest.mark.full
 def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     user: Path, index: PublicIndex
 ) -> None:
@@ -184,6 +187,7 @@ def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     assert pip("download", "demo").returncode == 0
 
 
+@pytest.mark.full
 def test_a_project_is_set_up_without_a_change_that_git_sees(user: Path) -> None:
     run("git", "init", "-q")
     venv.create(".venv", with_pip=True)
@@ -266,6 +270,7 @@ def test_the_index_of_a_project_is_not_replaced_by_another_one(user: Path) -> No
     assert "names another index than the node's" in dpip("setup", "--project", "--dry-run").stdout
 
 
+@pytest.mark.full
 def test_variables_of_one_command_never_reach_plain_pip(user: Path, index: PublicIndex) -> None:
     with FixtureIndex() as stranger:
         stranger.add("demo", wheel("demo", "9.0"))
@@ -300,6 +305,7 @@ def test_no_tool_is_set_up_to_ask_a_proxy_for_the_node(user: Path) -> None:
     assert "uv does not use the node (requests to the node" in dpip("doctor", **environ).stdout
 
 
+@pytest.mark.full
 def test_an_older_uv_works_as_before_and_doctor_says_so(user: Path) -> None:
     old = require("old-uv", "old-uv/bin/uv")
     Path("pyproject.toml").write_text(PROJECT)
@@ -331,6 +337,7 @@ def test_an_older_uv_works_as_before_and_doctor_says_so(user: Path) -> None:
     assert in_new_shell("uv", "lock", "--no-config").returncode == 0
 
 
+@pytest.mark.full_except("variables")
 @pytest.mark.parametrize("way", ["variables", "file"])
 def test_a_setup_outlasts_a_membership(user: Path, tmp_path: Path, way: str) -> None:
     home = tmp_path / "server"
@@ -347,6 +354,7 @@ def test_a_setup_outlasts_a_membership(user: Path, tmp_path: Path, way: str) -> 
         assert (f"run `. {user}/.config/uv/dpip.sh`" in said) == (way == "variables")
 
 
+@pytest.mark.full
 def test_a_script_is_told_what_to_type(user: Path) -> None:
     command = json.loads(dpip("setup", "--json").stdout)["uv"]["command"]
     assert f"first run `{command}`" in dpip("setup").stdout
@@ -357,6 +365,7 @@ def test_a_script_is_told_what_to_type(user: Path) -> None:
     assert "unset UV_PROXY_INDEX" in dpip("setup", "--undo").stdout
 
 
+@pytest.mark.full_except("fish")
 @pytest.mark.parametrize("shell", ["bash -i", "bash -l", "zsh", "fish"])
 def test_new_shells_have_the_variables_until_it_is_undone(
     user: Path, shell: str, monkeypatch: pytest.MonkeyPatch
@@ -384,6 +393,7 @@ def test_new_shells_have_the_variables_until_it_is_undone(
     }
 
 
+@pytest.mark.full
 def test_the_key_that_stops_an_older_uv_needs_consent(user: Path) -> None:
     old = require("old-uv", "old-uv/bin/uv")
     last = os.pathsep.join([os.environ["PATH"], str(old.parent)])

@@ -62,6 +62,7 @@ def place(tmp_path: Path) -> Iterator[Place]:
             yield Place(folder, upstream, named)
 
 
+@pytest.mark.full
 def test_pip_asks_only_the_index_that_is_named(place: Place) -> None:
     url, download = place.named.url, PIP[3:]
     assert place.dpip(*download, "six") == f"{PLAIN} from node"

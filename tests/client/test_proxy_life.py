@@ -148,6 +148,7 @@ def make_outdated() -> RunningNode:
     return control.running(home())
 
 
+@pytest.mark.full_except("of a command")
 @pytest.mark.parametrize("flags", [None, ["--offline"]], ids=["of a command", "shared"])
 def test_an_outdated_node_is_restarted(index: FixtureIndex, flags: list[str] | None) -> None:
     loaded = settings.load()
@@ -166,6 +167,7 @@ def test_an_outdated_node_that_dpip_cannot_restart_is_reported(index: FixtureInd
         assert warning in dpip("doctor").stdout
 
 
+@pytest.mark.full
 def test_other_code_of_the_same_version_is_outdated(index: FixtureIndex, tmp_path: Path) -> None:
     copy = tmp_path / "other" / "dpip"
     shutil.copytree(Path(settings.__file__).parent, copy)
@@ -201,6 +203,7 @@ os.spawnve(os.P_NOWAIT, sys.executable, [sys.executable, "-c", setup + {TOOL!r}]
 }
 
 
+@pytest.mark.full_except("by its descriptors")
 @on_linux
 @pytest.mark.parametrize("known", [*LEAVE_BEHIND, "dpip is killed"])
 def test_a_program_that_outlives_dpip_keeps_its_network(index: FixtureIndex, known: str) -> None:

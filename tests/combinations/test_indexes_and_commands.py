@@ -281,6 +281,7 @@ def cell(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     made.enter_state()
 
 
+@pytest.mark.full_except("use-running-offline")
 @pytest.mark.parametrize("network", ["online", "offline"])
 @pytest.mark.parametrize("state", ["running", "stopped"])
 @pytest.mark.parametrize("row", COMMANDS)
@@ -306,6 +307,7 @@ def test_metrics_and_status_count_every_archive(cell: Cell) -> None:
     assert saved == len(WHEELS["upstream"].content) + len(WHEELS["extra"].content)
 
 
+@pytest.mark.full
 def test_file_of_the_owner_is_published_only_once_upstream_has_sent_it(cell: Cell) -> None:
     upstream = cell.world.indexes["upstream"]
     upstream.add("extra", WHEELS["extra"])

@@ -136,6 +136,7 @@ def test_an_interrupted_demo_leaves_nothing_behind(
         socket.create_connection(("127.0.0.1", url.port or 0)).close()
 
 
+@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_the_demo_from_start_to_end_with_a_small_index(index: FixtureIndex, tmp_path: Path) -> None:
     done = run_demo()

@@ -98,6 +98,7 @@ def problems(home: Path, name: str, index: FixtureIndex) -> Iterator[str]:
             yield f"asked upstream: {request}"
 
 
+@pytest.mark.full
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("damage", "names"), [(emptied, ESSENTIAL), *ALL])
 def test_node_survives_any_single_damaged_file(
@@ -123,6 +124,7 @@ def test_node_survives_any_single_damaged_file(
     assert not found, "\n".join(f"{name}: {'; '.join(what)}" for name, what in found.items())
 
 
+@pytest.mark.full_except("unlink")
 @pytest.mark.parametrize("damage", [Path.unlink, rubbish])
 def test_a_home_without_its_state_is_refused_until_it_is_recovered(
     damage: Callable[[Path], None], used: Path, index: FixtureIndex, tmp_path: Path

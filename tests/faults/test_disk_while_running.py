@@ -56,6 +56,7 @@ def forbid_writing(disk: Path) -> None:
         (disk / "new").write_text("")
 
 
+@pytest.mark.full_except("fill")
 @pytest.mark.parametrize("trouble", [fill, forbid_writing])
 def test_stored_packages_are_served_and_new_ones_are_passed_on(
     disk: Path, trouble: Callable[[Path], None]

@@ -43,6 +43,7 @@ def is_kept(home: Path, archive: Archive) -> bool:
     return any((home / "archives" / "whole").glob(f"??/{archive.sha256}/*"))
 
 
+@pytest.mark.full
 def test_start_serving_and_gc_work_on_a_full_disk(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
@@ -74,6 +75,7 @@ def test_start_serving_and_gc_work_on_a_full_disk(
         assert is_kept(home, NEW)
 
 
+@pytest.mark.full
 def test_reserve_does_not_fill_a_small_disk(request: pytest.FixtureRequest, tmp_path: Path) -> None:
     if not in_own_mounts(request):
         return

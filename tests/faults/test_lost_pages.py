@@ -15,6 +15,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.full
 def test_a_file_is_served_whose_page_is_older_after_a_power_cut(tmp_path: Path) -> None:
     """Upstream fails in that moment, too."""
     home = tmp_path / "home"

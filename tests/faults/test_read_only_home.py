@@ -19,6 +19,7 @@ pytestmark = pytest.mark.process
 NEW = wheel("new", "1.0")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("killed", [True, pytest.param(False, marks=pytest.mark.full)])
 def test_a_read_only_home(request: pytest.FixtureRequest, tmp_path: Path, killed: bool) -> None:
     if not in_own_mounts(request):

@@ -133,6 +133,7 @@ def interrupted(home: Path, index: FaultyIndex) -> bytes:
     return beginning
 
 
+@pytest.mark.full_except("wget")
 @pytest.mark.parametrize("tool", ["curl", "wget"])
 def test_valid_partial_download_is_completed_after_a_kill(
     tmp_path: Path, index: FaultyIndex, tool: str
@@ -144,6 +145,7 @@ def test_valid_partial_download_is_completed_after_a_kill(
     assert target.read_bytes() == BIG.content
 
 
+@pytest.mark.full_except("cut-0.03")
 @pytest.mark.parametrize(
     ("damage", "slow"), [("zeros", 0.03), ("zeros", 0.25), ("cut", 0.03), ("gone", 0.03)]
 )

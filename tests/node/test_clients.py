@@ -114,6 +114,7 @@ def place(tmp_path: Path) -> Iterator[Place]:
     dpip("node", "stop")
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", TOOLS)
 def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: Place) -> None:
@@ -229,6 +230,7 @@ def test_hatch_creates_its_environment_without_the_index(place: Place) -> None:
     place.run(*hatch, "run", "python", "-c", "import demo, needed", cache="empty", UV_PYTHON="")
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", ["uv", "poetry", "pdm"])
 def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
@@ -258,6 +260,7 @@ def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
     assert (place.folder / tool.file).read_text() == expected
 
 
+@pytest.mark.full
 def test_an_upgrade_during_an_outage_keeps_the_releases_for_older_pythons(place: Place) -> None:
     uv = str(programs.require("uv"))
     place.index.add("needed", wheel("needed", "3.0", requires_python=">=3.11"))
@@ -277,6 +280,7 @@ def test_uv_takes_the_stored_release_right_after_the_network_is_gone(place: Plac
     assert "needed==1.0" in place.run(*uv, "pip", "install", "--target", "after", "needed")
 
 
+@pytest.mark.full
 def test_pip_keeps_no_page_that_an_offline_node_cannot_serve(place: Place) -> None:
     download = (sys.executable, "-m", "dpip", "download", "--use-pip", "-d", "out")
     place.run(*download, "needed==1.0")
@@ -315,6 +319,7 @@ def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
     assert "poetry_core-99" in place.run(*prefetch)
 
 
+@pytest.mark.full
 def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: Place) -> None:
     uv, command = str(programs.require("uv")), (sys.executable, "-m", "dpip")
     (place.folder / "pyproject.toml").write_text(

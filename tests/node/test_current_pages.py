@@ -106,6 +106,7 @@ def test_refreshing_clients_see_a_new_release(tmp_path: Path, index: FixtureInde
         assert index.count("/simple/demo/") == 3, "the next client shared the confirmation"
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("tool", ["pip", "uv"])
 def test_a_release_made_a_moment_ago_installs(
     tmp_path: Path, index: FixtureIndex, tool: str
@@ -195,6 +196,7 @@ def test_a_node_behind_another_keeps_no_outage_page(tmp_path: Path, index: Fixtu
             until(lambda: len(listed(behind)) == 2)
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("installer", INSTALLERS)
 def test_the_newest_stored_release_installs_during_an_outage(
     tmp_path: Path, index: FixtureIndex, installer: str

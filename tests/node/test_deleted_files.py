@@ -131,6 +131,7 @@ def test_the_error_names_the_pin_after_which_an_exact_version_installs(
         assert "demo==1.0" in dpip("resolve", "demo>=1").stdout
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("installer", ["pip", "uv"])
 def test_plain_tools_get_a_pinned_file_only_for_its_exact_version(
     index: FixtureIndex, home: Path, tmp_path: Path, installer: str
@@ -178,6 +179,7 @@ def uv_sync(index: FixtureIndex, folder: Path) -> tuple[str, ...]:
     return "run", "--", str(require("uv")), "sync", "--locked", "--reinstall"
 
 
+@pytest.mark.full_except("store")
 @pytest.mark.parametrize("source", ["store", "peer"])
 def test_the_warning_comes_in_the_command_that_gets_a_file_before_its_page(
     index: FixtureIndex, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str
@@ -207,6 +209,7 @@ def test_a_command_waits_for_no_page_if_its_files_are_known_to_be_there(
         fetch_now.assert_not_called()
 
 
+@pytest.mark.full_except("pip")
 @pytest.mark.parametrize("tool", ["pip", "uv"])
 def test_a_new_node_gets_a_locked_file_from_a_peer(
     index: FixtureIndex, home: Path, tmp_path: Path, tool: str

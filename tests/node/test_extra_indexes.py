@@ -51,6 +51,7 @@ def project(request: pytest.FixtureRequest) -> Place:
     return found
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.process
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", SOURCES)
@@ -81,6 +82,7 @@ def test_a_lock_with_a_company_index_stays_and_installs_offline(
             assert b"s3cret" not in path.read_bytes(), path
 
 
+@pytest.mark.full
 @pytest.mark.process
 def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureIndex) -> None:
     uv = str(programs.require("uv"))

@@ -59,6 +59,7 @@ def test_plain_pip_installs_from_an_ipns_name(
     assert (tmp_path / "into" / "needed-2.0.dist-info").is_dir()
 
 
+@pytest.mark.full
 def test_a_node_that_knows_only_the_name_installs_with_upstream_cut_off(
     publisher: tuple[AnyNode, FixtureIndex], tmp_path: Path
 ) -> None:
@@ -77,6 +78,7 @@ def test_a_node_that_knows_only_the_name_installs_with_upstream_cut_off(
         assert again.returncode == 0, "what was installed once needs nobody: " + again.stderr
 
 
+@pytest.mark.full
 def test_later_publication_writes_only_the_changes(
     publisher: tuple[AnyNode, FixtureIndex], tmp_path: Path
 ) -> None:

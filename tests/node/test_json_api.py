@@ -79,6 +79,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
             yield World(network, running)
 
 
+@pytest.mark.full
 def test_pip_audit_finds_what_it_finds_without_dpip_or_fails(world: World, tmp_path: Path) -> None:
     (tmp_path / "r.txt").write_text("lamp==1.0\n")
 

@@ -93,6 +93,7 @@ def test_the_page_is_stored_after_the_file(upstream: IndexClient, as_json: bool)
         assert catalog.arrivals("lamp").keys() == {FIRST_STORED}
 
 
+@pytest.mark.full_except("True")
 @pytest.mark.parametrize("is_down", [True, False])
 def test_a_file_outlasts_a_kill_that_loses_its_page(upstream: IndexClient, is_down: bool) -> None:
     with upstream.running(node_process) as world, world.command() as command:

@@ -136,6 +136,7 @@ def test_hosts_without_ranges_and_resumed_downloads(
         assert ask(running, "GET", path, headers | {"Range": f"bytes={SIZE}-"})[0].status >= 500
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("tool", ["uv", "poetry"])
 def test_a_lock_downloads_no_wheel_and_can_be_repeated_in_an_outage(
     running: LocalNode, index: FixtureIndex, tmp_path: Path, tool: str

@@ -129,6 +129,7 @@ def test_files_may_be_on_a_host_with_its_own_password(host: SharedHost) -> None:
         succeed("download", "acme", "-i", host.of("a"), NETRC="netrc")
 
 
+@pytest.mark.full_except("True")
 @pytest.mark.parametrize("hashes", [True, False])
 def test_requirements_with_an_extra_index_install_during_an_outage(
     host: SharedHost, hashes: bool

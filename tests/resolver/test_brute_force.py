@@ -6,6 +6,7 @@ import itertools
 import random
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.resolver import indexes
@@ -86,6 +87,7 @@ def test_solutions_are_valid_and_failures_are_real(index: Index, roots: list[str
         assert closure(index, roots, answer) == set(answer)
 
 
+@pytest.mark.full
 @settings(max_examples=150, deadline=None)
 @given(index, st.lists(wanted, min_size=1, max_size=3), st.randoms(use_true_random=False))
 def test_cached_facts_do_not_change_the_solution(

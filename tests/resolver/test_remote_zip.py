@@ -70,6 +70,7 @@ def test_large_central_directory_takes_one_more_range() -> None:
         assert len(server.asked) == 2, "the rest of the directory, METADATA with it"
 
 
+@pytest.mark.full
 def test_zip64_and_data_descriptors() -> None:
     class NoSeek(io.BytesIO):
         def seekable(self) -> bool:

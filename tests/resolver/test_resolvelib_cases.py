@@ -23,16 +23,12 @@ CASES = [
     "backjump-test-2",
     "backjump-test-3",
     "backjump-test-4",
-    "chalice",
-    "cheroot",
-    "conflict-with-dependency",
-    "different-extras",
     "issue-134",
-    "pyrex-1.9.8",
     "same-package",
     "same-package-extras",
     "with-without-extras",
 ]
+LARGE_CASES = ["chalice", "cheroot", "conflict-with-dependency", "different-extras", "pyrex-1.9.8"]
 
 
 def load_index(data: Path, name: str) -> dict[str, Any]:
@@ -81,7 +77,8 @@ def version_of(expected: str | dict[str, str]) -> Version:
     return Version(expected if isinstance(expected, str) else expected["version"])
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.full_except(*CASES)
+@pytest.mark.parametrize("name", [*CASES, *LARGE_CASES])
 def test_resolvelib_case(name: str) -> None:
     data = programs.bench_data("resolvelib-cases")
     case = json.loads((data / "case" / f"{name}.json").read_text("utf-8"))

@@ -79,6 +79,7 @@ def test_packse(path: Path) -> None:
         assert answer == expected["packages"]
 
 
+@pytest.mark.full_except("airflow", "tensorflow")
 @pytest.mark.parametrize("name", ["airflow", "boto3", "jupyter", "tensorflow", "trio"])
 def test_the_pins_of_recorded_inputs(name: str) -> None:
     data = programs.bench_data("resolve")

@@ -59,6 +59,7 @@ def reaches(command: str, home: Path, *words: str) -> bool:
                 return False
 
 
+@pytest.mark.full_except("True-resolve")
 @pytest.mark.parametrize("command", COMMANDS)
 @pytest.mark.parametrize("is_named", [False, True])
 def test_a_proxy(tmp_path: Path, index: FixtureIndex, command: str, *, is_named: bool) -> None:
@@ -76,6 +77,7 @@ def ca(tmp_path: Path) -> Authority:
     return authority(tmp_path)
 
 
+@pytest.mark.full_except("resolve")
 @pytest.mark.parametrize("command", COMMANDS)
 def test_certificates(tmp_path: Path, index: FixtureIndex, ca: Authority, command: str) -> None:
     mine = ca.certify("me")
@@ -91,6 +93,7 @@ def test_certificates(tmp_path: Path, index: FixtureIndex, ca: Authority, comman
             assert reaches(command, tmp_path / f"home{number}") is expected, options
 
 
+@pytest.mark.full_except("True")
 @pytest.mark.parametrize("is_variable", [False, True])
 def test_pip_asks_the_node_without_its_proxy(
     tmp_path: Path, index: FixtureIndex, *, is_variable: bool

@@ -42,6 +42,7 @@ def uv(*words: str, program: str = "uv") -> bool:
     )
 
 
+@pytest.mark.full_except("uv-")
 @pytest.mark.process
 @pytest.mark.parametrize(("user", "cleaner"), [("uv", "uv"), ("old-uv", "uv"), ("uv", "")])
 def test_a_block_takes_only_its_own_from_the_cache(

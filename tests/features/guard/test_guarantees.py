@@ -271,7 +271,8 @@ def _part(way: Way, *rules: RuleKind, mark: str) -> object:
     [
         # pip takes a second for each cell, and uv a twentieth.
         _part(Way.UV, mark="process"),
-        _part(Way.RUN, mark="process"),
+        _part(Way.RUN, RuleKind.BLOCK, mark="process"),
+        _part(Way.RUN, RuleKind.HASH, RuleKind.COOLDOWN, RuleKind.PRIVATE, mark="full"),
         _part(Way.INSTALL, RuleKind.BLOCK, mark="process"),
         _part(Way.INSTALL, RuleKind.HASH, RuleKind.COOLDOWN, RuleKind.PRIVATE, mark="full"),
         _part(Way.PIP, mark="full"),

@@ -54,12 +54,14 @@ def said(*words: str, fails: bool) -> str:
     return line
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("installer", installers.INSTALLERS)
 def test_installers_get_the_older_release(home: Path, tmp_path: Path, installer: str) -> None:
     with node(home, DPIP_COOLDOWN="7 days") as running:
         assert installers.install(installer, running.simple, tmp_path / "p", "demo") == "1.0"
 
 
+@pytest.mark.full
 def test_cooldown_its_remedy_and_hashed_requirements(home: Path) -> None:
     command(home, "config", "set", "cooldown", "7 days")
     assert "demo==1.0" in dpip("resolve", "demo").stdout
@@ -104,6 +106,7 @@ def test_a_lock_through_the_proxy_and_a_packed_application(home: Path) -> None:
     assert (done.returncode, b"steals tokens" in done.stderr) == (1, True)
 
 
+@pytest.mark.full_except("pdm")
 @pytest.mark.parametrize("tool", ["poetry", "pdm"])
 def test_tools_that_look_up_locked_files_on_the_page(
     home: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch, tool: str

@@ -61,6 +61,7 @@ def block(running: LocalNode, subject: str) -> None:
     command(running.home, "block", subject, "--why", "steals tokens")
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("tool", ["pip", "uv", "old-uv"])
 def test_plain_tools_print_the_reason(running: LocalNode, tool: str) -> None:
     block(running, "lamp==2.0")
@@ -74,6 +75,7 @@ def test_plain_tools_print_the_reason(running: LocalNode, tool: str) -> None:
     )
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("tool", ["pip", "old-pip", "uv", "old-uv"])
 def test_plain_tools_still_fall_back(running: LocalNode, tool: str) -> None:
     block(running, "lamp==2.0")

@@ -57,6 +57,7 @@ def script(text: str) -> subprocess.CompletedProcess[str]:
     return dpip("run", "--", "sh", "script")
 
 
+@pytest.mark.full_except("uv-https")
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells whose connection it is")
 @pytest.mark.parametrize(("tool", "scheme"), [("pip", "https"), ("uv", "https"), ("uv", "http")])
 def test_rules_hold_for_an_index_that_only_a_script_names(
@@ -86,6 +87,7 @@ def test_rules_hold_for_the_pip_of_dpip_on_a_host_that_dpip_has_not_found(networ
     assert [path.name for path in Path().glob("*.whl")] == [OURS.filename], done.stderr
 
 
+@pytest.mark.full_except("start1")
 @pytest.mark.parametrize(
     "start",
     [("-m", "pip.__main__"), ("-uc", "from pip._internal.cli.main import main; exit(main())")],

@@ -118,6 +118,7 @@ def test_a_home_with_private_packages_takes_the_fast_way(tmp_path: Path) -> None
         assert index.count("/simple/room/") == asked
 
 
+@pytest.mark.full
 @pytest.mark.process
 def test_pip_replaces_an_editable_project_that_dpip_has_installed(tmp_path: Path) -> None:
     (tmp_path / "room").mkdir()

@@ -91,6 +91,7 @@ def sides(request: pytest.FixtureRequest, tmp_path: Path, index: FixtureIndex) -
         yield made
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("pip", PIPS)
 def test_random_indexes(tmp_path: Path, pip: str) -> None:
     reasons, differences = try_seeds(tmp_path, pip, range(40))
@@ -98,6 +99,7 @@ def test_random_indexes(tmp_path: Path, pip: str) -> None:
     assert reasons[""] >= 15, "too few were done by dpip to show anything"
 
 
+@pytest.mark.full_except("pip")
 def test_files_modes_scripts_and_bytecode(sides: Sides) -> None:
     done = sides.compare("install", "Lamp")
     assert "Successfully installed Bulb-2.0 Lamp-1.0\n" in done.output
@@ -107,6 +109,7 @@ def test_files_modes_scripts_and_bytecode(sides: Sides) -> None:
     assert not sides.compare("install", "lamp", PIP_NO_COMPILE="off").left_to_pip
 
 
+@pytest.mark.full_except("pip")
 @pytest.mark.parametrize("pip", PIPS)
 def test_an_unusual_path_and_umask(tmp_path: Path, index: FixtureIndex, pip: str) -> None:
     before = os.umask(0o077)
@@ -117,6 +120,7 @@ def test_an_unusual_path_and_umask(tmp_path: Path, index: FixtureIndex, pip: str
         os.umask(before)
 
 
+@pytest.mark.full_except("pip")
 def test_pip_uninstalls_all_that_dpip_has_installed(sides: Sides) -> None:
     assert not sides.by_dpip("install", "lamp").left_to_pip
     assert sides.by_pip("check").code == 0
@@ -181,6 +185,7 @@ def test_settings_in_files_and_a_folder_of_links(sides: Sides) -> None:
     assert "new-in-pip" in sides.compare("install", "bulb", PIP_CONFIG_FILE=str(path)).left_to_pip
 
 
+@pytest.mark.full_except("pip---index-url={}")
 @pytest.mark.parametrize("option", ["--index-url={}", "--find-links={}bulb/"])
 def test_a_page_of_a_type_that_pip_does_not_read_is_left_to_it(
     sides: Sides, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch, option: str
@@ -193,6 +198,7 @@ def test_a_page_of_a_type_that_pip_does_not_read_is_left_to_it(
     assert sides.by_pip(*words).code == 1
 
 
+@pytest.mark.full_except("pip")
 def test_pip_builds_a_project_and_a_source_archive(sides: Sides, index: FixtureIndex) -> None:
     index.add("wire", source_archive("wire-1.0", wheel("wire", "1.0", requires=["bulb<2"])))
     room = wheel("room", "1.0", requires=['wire ; extra == "lit"'], extras=["lit"])
@@ -204,6 +210,7 @@ def test_pip_builds_a_project_and_a_source_archive(sides: Sides, index: FixtureI
     assert not sides.compare("download", "wire", "-d", "saved", "--no-build-isolation").left_to_pip
 
 
+@pytest.mark.full_except("pip")
 def test_a_version_that_pip_drops_can_leave_a_trace(sides: Sides, index: FixtureIndex) -> None:
     """Depending on its order, pip keeps bulb 1.0, which only the dropped desk 2.0 has asked for."""
     index.add(

@@ -202,6 +202,7 @@ def test_of_two_pythons_pip_works_on_the_last(environ: dict[str, str], tmp_path:
     assert not list(tmp_path.glob(installed))
 
 
+@pytest.mark.full_except("dpip")
 @pytest.mark.parametrize("installer", ["pip", "dpip"])
 def test_scripts_spell_a_relative_python_as_pip_does(
     environ: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installer: str

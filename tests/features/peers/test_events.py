@@ -144,6 +144,7 @@ def test_the_bot_of_the_guide_prints_all_events(office: AnyNode, index: FixtureI
         ]
 
 
+@pytest.mark.full
 def test_with_koi_net_the_bot_prints_public_events(office: AnyNode, index: FixtureIndex) -> None:
     python = str(require("koi-net", "koi-net-2.1.2/bin/python"))
     upload(office, "acme-tool", "1.0")

@@ -193,6 +193,7 @@ def test_ipns_name_is_normalized() -> None:
         IpnsName(str(KEY.name))
 
 
+@pytest.mark.full
 def test_head_received_over_koi_is_served(tmp_path: Path) -> None:
     """No gateway is configured: record and blocks come from peers."""
     with (

@@ -90,6 +90,7 @@ def forgets(child: Child, index: FixtureIndex, mirror: AnyNode) -> None:
     until(lambda: child.holds(DEMO) is None)
 
 
+@pytest.mark.full_except("2.1.2-full")
 @pytest.mark.parametrize(
     ("release", "kind"),
     [("2.1.2", "full"), ("1.3.2", "full"), ("1.0.0", "full"), ("1.0.0", "partial")],
@@ -117,6 +118,7 @@ def test_reference_node_subscribes_to_packages(tmp_path: Path, release: str, kin
         forgets(child, index, mirror)
 
 
+@pytest.mark.full_except("2.1.2")
 @pytest.mark.parametrize("release", ["2.1.2", "1.0.0"])
 def test_reference_node_gets_earlier_news(tmp_path: Path, release: str) -> None:
     """A node that joins later lists and fetches the objects of its types."""

@@ -16,6 +16,7 @@ from tests.waiting import until
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "count",
     [3, pytest.param(20, marks=[pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)])],
@@ -93,6 +94,7 @@ def _a_quarantine_hides_everywhere(net: Network) -> None:
     until(lambda: page(net.nodes[-1].url, "honest") is None)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("count", "kills", "seed"),
     [

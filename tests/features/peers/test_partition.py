@@ -166,6 +166,7 @@ def made(name: str, version: str = "1.0") -> Archive:
     return wheel(name, version, files={"data.bin": os.urandom(SIZE)})
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "count",
     [

@@ -19,6 +19,7 @@ from dpip.store.content_store import opened
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.full
 def test_node_without_upstream_serves_news_of_a_trusted_node(tmp_path: Path) -> None:
     with (
         FixtureIndex() as index,

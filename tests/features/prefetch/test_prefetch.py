@@ -93,6 +93,7 @@ def offline(running: AnyNode, index: FixtureIndex) -> int:
     return int(running.url.rpartition(":")[2])
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("tool", list(SYNC))
 def test_a_locked_project_installs_without_the_index(
     tool: str, index: FixtureIndex, tmp_path: Path
@@ -282,6 +283,7 @@ def with_own_backend(folder: Path, code: str) -> Path:
     return folder / "requirements.txt"
 
 
+@pytest.mark.full
 def test_build_keeps_what_only_the_tool_finds(index: FixtureIndex, tmp_path: Path) -> None:
     hook = "def get_requires_for_build_wheel(config_settings=None): return ['needed<2']"
     home, file = tmp_path / "home", with_own_backend(tmp_path / "app", hook)

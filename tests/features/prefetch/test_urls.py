@@ -88,6 +88,7 @@ def installed(target: Path) -> set[str]:
     return {path.stem for path in target.glob("*.dist-info")}
 
 
+@pytest.mark.full
 def test_what_is_prefetched_installs_offline(index: FixtureIndex, tmp_path: Path) -> None:
     home = tmp_path / "home"
     with Forge() as forge, node(home, "--index-url", index.url):
@@ -126,6 +127,7 @@ def test_a_prefetched_url_installs_after_its_host_has_deleted_it(
             assert "model-1.0" in installed(tmp_path / tool)
 
 
+@pytest.mark.full_except("uv")
 @pytest.mark.parametrize("tool", installers.LOCKERS)
 def test_the_url_in_a_lock_file_is_prefetched(
     tool: str, index: FixtureIndex, tmp_path: Path

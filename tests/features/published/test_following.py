@@ -146,6 +146,7 @@ def test_head_comes_from_a_peer_that_announced_it_earlier(head: Any, tmp_path: P
         assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
 
 
+@pytest.mark.full
 def test_closed_index_wins_over_upstream_in_resolve_and_mirror_sync(
     head: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -118,6 +118,7 @@ def fetching_kubo(folder: Path, router: str) -> Iterator[scratch.Kubo]:
         daemon.stop()
 
 
+@pytest.mark.full_except("http")
 @pytest.mark.parametrize("secure", [False, True], ids=["http", "tls-h2"])
 def test_kubo_fetches_our_index_over_http_and_pip_installs_from_its_gateway(
     tmp_path: Path, secure: bool

@@ -69,6 +69,7 @@ def installs(index_url: str, into: Path) -> bool:
     ]
 
 
+@pytest.mark.full
 def test_with_the_built_in_engine(tmp_path: Path) -> None:
     a, b, c = (tmp_path / name for name in "abc")
     name = publish(a)["name"]

@@ -99,6 +99,7 @@ def test_root_does_not_depend_on_the_order(tmp_path: Path, store: Counting) -> N
     assert len(roots) == 1
 
 
+@pytest.mark.full
 def test_cost_of_a_change(store: Counting, publisher: Publisher) -> None:
     names = [f"{a}{b}-{n}" for a in "abcdefgh" for b in "abcdefgh" for n in range(100)]
     publisher.publish([change(store, name) for name in names], NOW)

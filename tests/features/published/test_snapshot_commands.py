@@ -101,6 +101,7 @@ def sync_without_a_network(
     assert "dpip: warning" not in done.stderr
 
 
+@pytest.mark.full
 def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_path: Path) -> None:
     file = tmp_path / "project.car"
     with PublicIndex(folder=tmp_path) as index:
@@ -138,6 +139,7 @@ def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_
         assert installers.install("pip", url, tmp_path / "by-pip", "source") == "1.0"
 
 
+@pytest.mark.full
 def test_a_lock_with_other_indexes_and_a_cutoff(index: FixtureIndex, tmp_path: Path) -> None:
     """One index is a mirror of the public one, the other has a private package."""
     home, file = tmp_path / "home", tmp_path / "project.car"
@@ -213,6 +215,7 @@ def test_a_project_with_other_indexes_urls_and_links(index: FixtureIndex, tmp_pa
     }
 
 
+@pytest.mark.full
 def test_two_builds_with_one_file_name(index: FixtureIndex, tmp_path: Path) -> None:
     home, file, projects = tmp_path / "home", tmp_path / "both.car", {}
     with FixtureIndex() as cpu, FixtureIndex() as cuda, node(home, "--index-url", index.url):

@@ -226,6 +226,7 @@ def test_nothing_is_cached_with_an_invitation_in_a_variable(
     assert warm._key(["app"]) is None
 
 
+@pytest.mark.full
 def test_a_long_result_is_written_completely_to_a_pipe(index: FixtureIndex) -> None:
     for number in range(600):
         index.add(f"part-{number}", wheel(f"part-{number}", "1.0"))

@@ -263,6 +263,7 @@ def commits(output: str) -> set[str]:
     return set(re.findall(r"\b[0-9a-f]{40}\b", Path(output).read_text()))
 
 
+@pytest.mark.full_except("lock.txt-lamp @ git+URL@work#subdirectory=lamp")
 @pytest.mark.parametrize(
     ("output", "line"),
     [

@@ -54,6 +54,7 @@ def test_one_variable_gives_a_runner_the_packages_and_rules_of_its_team(tmp_path
     ]
 
 
+@pytest.mark.full
 def test_with_its_cache_a_runner_installs_while_the_team_is_down(tmp_path: Path) -> None:
     home, cache = tmp_path / "server", str(tmp_path / "dpip-cache.tar")
     with FixtureIndex() as index:

@@ -39,6 +39,7 @@ def open_ports(machine: Machine) -> set[int]:
     return {int(row[1][9:], 16) for row in rows if row[3] == "0A" and row[1][:8] != "0100007F"}
 
 
+@pytest.mark.full
 def test_two_laptops_need_one_setting(lab: Lab) -> None:
     first, second = lab.start(2)
     archive = wheel("demo", "1.0", size=10**6)
@@ -69,6 +70,7 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
     until(lambda: not open_ports(first))
 
 
+@pytest.mark.full
 def test_laptops_share_the_file_of_a_listed_index(lab: Lab) -> None:
     lab.connect()
     index = lab.enter_context(CountingIndex(host=SWITCH))

@@ -43,6 +43,7 @@ async def start(local: LocalNetwork, way: str, count: int) -> list[str]:
     return local.urls
 
 
+@pytest.mark.full_except("first_contact-4")
 @pytest.mark.parametrize(
     ("way", "count"),
     [
