@@ -12,7 +12,7 @@ STAMP := $(VENV)/.installed
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: environment demo docs test fix lint types types-dpip types-koinode imports
-.PHONY: unit unit-dpip unit-koinode
+.PHONY: bytecode unit unit-dpip unit-koinode
 .PHONY: test-processes test-full test-outside soak fuzz simulate clean lock newest test-newest
 
 $(VENV)/.complete: $(LOCKS)/dev.txt
@@ -30,7 +30,7 @@ demo: $(STAMP)
 	@$(BIN)/python -m demo
 
 test: $(STAMP)
-	@$(MAKE) --no-print-directory -j 2 lint types-dpip unit-koinode types-koinode imports
+	@$(MAKE) --no-print-directory -j 2 lint unit-koinode types-dpip bytecode types-koinode imports
 	@$(MAKE) --no-print-directory unit-dpip
 
 lint: $(STAMP)
@@ -82,6 +82,10 @@ imports: $(STAMP)
 # Tests often wait, so there is one worker more than there are cores.
 WORKERS = $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
 PYTEST = $(abspath $(BIN))/python -m pytest -q -n $(WORKERS) --dist worksteal
+
+# In a new clone, each worker would compile all tests and what they import. Errors show in the run.
+bytecode: $(STAMP)
+	@$(BIN)/python -m pytest --collect-only > /dev/null 2>&1 || true
 
 unit: unit-dpip unit-koinode
 
