@@ -70,7 +70,7 @@ SHORT = {"cases": "web-service", "rounds": 1}
 IDLE_BUDGET = 0.15
 """Seconds that dpip may add to a command that has nothing to do."""
 BIG5_BYTECODE = "joblib/test/__pycache__/test_func_inspect_special_encoding."
-IDLE_ROUNDS = 5
+IDLE_ROUNDS = 21
 MEMORY_BUDGET = 200
 """Megabytes of the node."""
 
@@ -127,7 +127,10 @@ class Comparison:
             # These record what is missing, and the replay keeps the pages in memory.
             for tool in ("uv pip compile", "dpip resolve", "uv sync"):
                 bench.run(tool, case)
-        runs["plain"] = self._plain[case, part.plain]
+        # The speed of a machine drifts within a minute, so the plain tool runs in each round. Only
+        # pip takes too long for that.
+        if part.plain.startswith("pip"):
+            runs["plain"] = self._plain[case, part.plain]
         for _ in range(self._rounds):
             if len(runs["plain"]) < self._rounds:
                 runs["plain"].append(bench.run(part.plain, case))
