@@ -160,17 +160,18 @@ async def _accept(
 async def _next_client(listener: socket.socket) -> tuple[socket.socket, tuple[Any, ...]]:
     """Wait for a client, and accept it. Raises OSError."""
     loop = asyncio.get_running_loop()
-    if sys.platform == "win32":
-        # Its event loop cannot wait for a socket without using it.
+    if sys.platform != "win32":
+        # `sock_accept` loses the client if the server stops just as it has arrived.
+        arrived = asyncio.Event()
+        loop.add_reader(listener.fileno(), arrived.set)
+        try:
+            await arrived.wait()
+        finally:
+            loop.remove_reader(listener.fileno())
+        return listener.accept()
+    else:  # noqa: RET505 - for mypy, which checks each platform by itself
+        # The event loop of Windows cannot wait for a socket without using it.
         return await loop.sock_accept(listener)
-    # `sock_accept` loses the client if the server stops just as it has arrived.
-    arrived = asyncio.Event()
-    loop.add_reader(listener.fileno(), arrived.set)
-    try:
-        await arrived.wait()
-    finally:
-        loop.remove_reader(listener.fileno())
-    return listener.accept()
 
 
 def _url(scheme: str, host: str, listener: socket.socket) -> str:
