@@ -131,18 +131,26 @@ class Comparison:
         # pip takes too long for that.
         if part.plain.startswith("pip"):
             runs["plain"] = self._plain[case, part.plain]
-        for _ in range(self._rounds):
+
+        def run_plain() -> None:
             if len(runs["plain"]) < self._rounds:
                 runs["plain"].append(bench.run(part.plain, case))
+
+        for _ in range(self._rounds):
             if part.states == TWO_RUNS:
+                run_plain()
                 with tempfile.TemporaryDirectory() as cache:
                     for state in TWO_RUNS:
                         runs[state].append(bench.run(part.ours, case, cache=cache))
                 continue
             if part.states == ("no node",):
+                run_plain()
                 runs["no node"].append(bench.run(part.ours, case))
                 continue
             with bench.node() as node:
+                # The time of a run depends on what came just before, so each gets the same pause.
+                bench.settle(node)
+                run_plain()
                 for state in part.states:
                     bench.settle(node)
                     runs[state].append(bench.run(part.ours, case, node))
