@@ -21,6 +21,7 @@ import contextlib
 import ipaddress
 import socket
 from contextvars import ContextVar
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlsplit
 from weakref import WeakValueDictionary
@@ -52,11 +53,11 @@ CONNECTIONS = 64
 """Connections to one host."""
 FILE_REQUESTS = 50
 """Requests for files to one host. The other connections keep pages from waiting for downloads."""
-FILE_STARTS = 12
-"""Requests for files that wait for one host to respond. The next ones take over their connections:
-a handshake costs more processor time than a small wheel."""
-START_DELAY = 0.1
-"""Seconds after which such a request no longer holds up others, because the host is far or slow."""
+FILE_STARTS = 16
+"""Downloads from one host that begin at once. The next ones take over their connections: a
+handshake costs more processor time than a small wheel, and uv requests fifty files at once."""
+START_DELAY = 0.5
+"""Seconds after which a download no longer holds up others, because it is large or slow."""
 _WITH_IPV4 = (ipaddress.IPv6Network("::ffff:0:0/96"), ipaddress.IPv6Network("64:ff9b::/96"))
 """IPv6 networks whose last 32 bits are the IPv4 address of the real destination."""
 _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
@@ -87,7 +88,7 @@ class AsyncPool:
 
     @contextlib.asynccontextmanager
     async def starting_file(self, url: str) -> AsyncIterator[None]:
-        """Wait for a turn to request a file. Leave the block when the response begins."""
+        """Wait for a turn to request a file. Leave the block when the file has been read."""
         starts = self._file_starts.setdefault(urlsplit(url).netloc, asyncio.Semaphore(FILE_STARTS))
         await starts.acquire()
         with contextlib.ExitStack() as turn:
@@ -339,6 +340,7 @@ def _open_socket(found: AddrInfoType) -> socket.socket:
     return socket.socket(family=family, type=kind, proto=protocol)
 
 
+@lru_cache(256)
 def is_public(host: str) -> bool | None:
     """Return whether an IP address is one of the public internet; None for a name."""
     try:

@@ -44,10 +44,10 @@ async def ask(
         with mapped_errors(url, NoResponse):
             if raw:
                 await stack.enter_async_context(transport.pool.file_slot(url))
-            async with transport.pool.starting_file(url) if raw else contextlib.nullcontext():
-                response = await transport.request(
-                    url, headers, data=data, raw=raw, head=head, follow=follow
-                )
+                await stack.enter_async_context(transport.pool.starting_file(url))
+            response = await transport.request(
+                url, headers, data=data, raw=raw, head=head, follow=follow
+            )
         yield await stack.enter_async_context(response)
 
 
