@@ -46,7 +46,7 @@ def ours(folder: Path) -> tuple[float, str]:
         with path.open("rb") as file:
             while data := file.read(PIECE):
                 await sink.write(data)
-        return (await sink.finish())[1]
+        return str((await sink.finish())[1])
 
     began = time.perf_counter()
     cid = asyncio.run(take())

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import stat
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -41,7 +42,13 @@ class _Entry:
         self._name = Path(name)
 
     def __get__(self, home: Home | None, _: type[Home]) -> Path:
-        return self._name if home is None else home.root / self._name
+        return self._name if home is None else _joined(home.root, self._name)
+
+
+@lru_cache(256)
+def _joined(root: Path, name: Path) -> Path:
+    # A node looks at some paths for each request, and building one takes longer than looking.
+    return root / name
 
 
 class _SharedEntry(_Entry):

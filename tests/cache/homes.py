@@ -65,7 +65,7 @@ class Mirror:
     downloader: Downloader = field(init=False)
 
     def __post_init__(self) -> None:
-        self.download_with(hash_check=0)
+        self.download_with(hash_check=0, quiet_tools=0)
 
     def download_with(self, **seconds: float) -> None:
         """Begin with a new downloader, in which only these time-outs expire."""

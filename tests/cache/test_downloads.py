@@ -86,6 +86,7 @@ def test_clients_do_not_wait_for_a_slow_store(
 def test_sha256_and_cid_are_recorded(mirror: Mirror) -> None:
     async def story() -> None:
         await receive(await listed(mirror))
+        await wait_idle(mirror.downloader)
 
     asyncio.run(story())
     hasher = FileHasher()

@@ -37,3 +37,5 @@ async def relay(
             return await response.read() if response.status == 200 else None
         except aiohttp.ClientPayloadError:
             return None
+        finally:
+            await node.core.downloader.store_now()  # as at the end of a command

@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import http.client
+from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, node
 from tests.node.test_relay import FILE, FORGED, LAMP, PAGE, World, world
 from tests.parity.indexes import Index
-from tests.parity.network import COMPANY, STORE
+from tests.parity.network import COMPANY, STORE, Certificates, Network
+from tests.timeouts import expiring
 from tests.waiting import until
 
 __all__ = ["world"]
@@ -67,3 +69,17 @@ def test_a_hash_is_no_permission(world: World, blocked: str) -> None:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         assert dpip("block", blocked, "--why", "steals").returncode == 0
         assert command.get(COMPANY, FILE).status == 403
+
+
+def test_a_locked_file_is_stored_when_its_command_has_ended(tmp_path: Path) -> None:
+    never = expiring(quiet_downloads=3600, postponed_file=3600)
+    with (
+        Network(Certificates(tmp_path)).running() as network,
+        node(tmp_path / "home", "--index-url", "http://127.0.0.1:9/simple/", **never) as running,
+    ):
+        network.hosts[COMPANY] = company = Index([LAMP])
+        catalog = running.node.stored.catalog
+        with World(network, running, tmp_path, company).command(names={URL: LAMPS}) as command:
+            assert command.get(COMPANY, FILE) == (200, LAMP.content)
+            assert not catalog.is_stored(LAMPS)
+        assert catalog.is_stored(LAMPS)

@@ -18,6 +18,7 @@ from tests.node.nodes import AnyNode, dpip, node
 from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import COMPANY, STORE, Certificates, Network, Request, Response
 
+from dpip.base.errors import NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.client import control
@@ -99,6 +100,10 @@ class World:
         )
         with in_threads(proxy):
             yield Command(proxy, context)
+        # As at the end of `dpip run`, which thereby waits until its files are stored. The test
+        # may have killed the node.
+        with contextlib.suppress(NotRunning):
+            control.admin(self.node.home).get("warnings", since=time.time())
 
 
 @pytest.fixture

@@ -167,7 +167,7 @@ def test_uv_sync_gets_fewer_connections_unless_the_user_has_chosen(tmp_path: Pat
     sync, environ = ("uv", "sync"), {"UV_CONFIG_FILE": str(tmp_path / "uv.toml")}
     assert not fewer_downloads(sync, tmp_path, environ), "without a lock, uv resolves"
     (tmp_path / "uv.lock").touch()
-    assert fewer_downloads(sync, tmp_path, environ) == {"UV_CONCURRENT_DOWNLOADS": "12"}
+    assert fewer_downloads(sync, tmp_path, environ) == {"UV_CONCURRENT_DOWNLOADS": "16"}
     assert not fewer_downloads(("uv", "run", "sync"), tmp_path, environ)
     assert not fewer_downloads(sync, tmp_path, environ | {"UV_CONCURRENT_DOWNLOADS": "1"})
     (tmp_path / "uv.toml").write_text("concurrent-downloads = 1\n")

@@ -11,11 +11,13 @@ change them with the variable DPIP_TIMEOUTS.
 import os
 import sys
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from dpip.base.errors import UsageError
 
 VARIABLE = "DPIP_TIMEOUTS"
+Pause = Annotated[float, "pause"]
+"""Seconds that pass in any case, unlike those of a limit."""
 
 
 class Timeouts(NamedTuple):
@@ -23,7 +25,8 @@ class Timeouts(NamedTuple):
 
     # Files
     hash_check: float = 0.1
-    """For a file to arrive and be verified. Then clients get its bytes as they arrive."""
+    """For a file to arrive and be verified. Then clients get its bytes as they arrive. They get
+    those of a file that is too large for this time at once."""
     hash_check_after_failure: float = 5.0
     """The same for a file whose download has failed before."""
     unverified_file: float = 8.0
@@ -32,7 +35,7 @@ class Timeouts(NamedTuple):
     preview: float = 5.0
     """For a trusted source to send that preview. Then clients go on waiting without one."""
     storing: float = 3.0
-    """For a verified file to be stored. Then clients get its last byte all the same."""
+    """For a verified file to be stored. Then clients get its last byte, or its command ends."""
     object_store: float = 5.0
     """For an object store to respond. Then the file is requested from upstream."""
 
@@ -64,6 +67,8 @@ class Timeouts(NamedTuple):
     # Peers
     peer_search: float = 3.0
     """For the first search for peers. Then downloads begin with those found so far."""
+    first_contact: float = 2.0
+    """For the first contact of a KOI network to answer. Then that search goes on without it."""
     peer_greeting: float = 1.0
     """For a new node of the KOI network, which may be long gone, to answer a greeting. Then
     downloads begin without it."""
@@ -135,34 +140,39 @@ class Timeouts(NamedTuple):
     build_cleanup: float = 0.5
     """For the directories of builds to be removed at the end of a run. Then they are left."""
 
-    # Pauses and ages. All fields from `page_retry` on are of this kind.
-    page_retry: float = 1.0
+    # Pauses and ages
+    page_retry: Pause = 1.0
     """Between a failure to get a page and the next request for it. Installers retry five times."""
-    index_retry: float = 0.2
+    index_retry: Pause = 0.2
     """Before a node's second attempt of a request to an index. Further pauses are multiples."""
-    transport_retry: float = 0.25
+    transport_retry: Pause = 0.25
     """The same for a request of a command, or to a gateway."""
-    upstream_check: float = 1.0
+    upstream_check: Pause = 1.0
     """Before the first check whether a failing upstream is back."""
-    preview_byte: float = 0.5
+    preview_byte: Pause = 0.5
     """Between two bytes of a preview."""
-    quiet_tools: float = 0.5
+    quiet_tools: Pause = 0.5
     """Without a request, until postponed pages are fetched and stored. A tool still needs the
     processors for a while after its last download."""
-    postponed_page: float = 10.0
-    """Until they are stored in any case."""
-    quiet_guard: float = 1.0
+    quiet_downloads: Pause = 0.04
+    """Without a download, until the files that a command has got are stored. It waits for that at
+    its end, so this must be shorter than the time that a tool takes to install them."""
+    postponed_file: Pause = 2.0
+    """Until these files are stored in any case."""
+    postponed_page: Pause = 10.0
+    """Until postponed pages are stored in any case."""
+    quiet_guard: Pause = 1.0
     """Without a request, until the guard looks for alarms."""
-    store_round: float = 300.0
+    store_round: Pause = 300.0
     """Between rounds of maintenance above the size limit: a busy node is never quiet, and files
     that were too recent to delete have aged."""
-    confirmed_page: float = 2.0
+    confirmed_page: Pause = 2.0
     """For which an index's response is shared by clients that ask for a confirmed page."""
-    served_page: float = 300.0
+    served_page: Pause = 300.0
     """After which a page is requested again because one of its files was served."""
-    available_files: float = 2.0
+    available_files: Pause = 2.0
     """For which the list of files that can be had in an outage is reused: more may arrive."""
-    file_decision: float = 0.5
+    file_decision: Pause = 0.5
     """For which the guard's decision about a file is reused, unless a rule changes."""
 
     @classmethod
@@ -173,7 +183,7 @@ class Timeouts(NamedTuple):
         would wait for their end. Raises UsageError.
         """
         names = cls._fields
-        limits = names[: names.index("page_retry")]
+        limits = [name for name, kind in cls.__annotations__.items() if kind is not Pause]
         changed: dict[str, float] = {}
         for entry in filter(None, environ.get(VARIABLE, "").split(",")):
             name, _, text = entry.strip().partition("=")

@@ -11,7 +11,6 @@ if TYPE_CHECKING:
     from dpip.simple.client import Fetched, FileStream, Range
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
-    from dpip.store.catalog.file_records import FileRecord
 
 
 class PageFetcher(Protocol):
@@ -63,17 +62,3 @@ class FileFetcher(Protocol):
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return a range of a file. Raises UpstreamInvalid if ranges are not supported."""
         ...
-
-
-@runtime_checkable
-class FetchersByProject(Protocol):
-    """A FileFetcher that uses a different index for each project."""
-
-    def fetcher_for(self, project: str) -> FileFetcher:
-        """Return the fetcher for the files of a project."""
-        ...
-
-
-def fetcher_for(files: FileFetcher, record: FileRecord) -> FileFetcher:
-    """Return the fetcher for a file, its metadata and its provenance."""
-    return files.fetcher_for(record.project) if isinstance(files, FetchersByProject) else files

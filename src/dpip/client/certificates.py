@@ -46,16 +46,19 @@ def certificate_for(hosts: Collection[str], directory: Path, cache: Path | None 
     commands may replace it there at any moment: it is read once, and the caller gets a copy.
     """
     path = directory / _file_name(hosts)
-    now = time.time()
-    content = _cached(cache / path.name, now) if cache else None
-    if content is None:
-        content = Authority(only=hosts).issue(hosts)
-        if cache:
-            # A node still serves if the disk of its home is full.
-            with suppress(OSError):
-                _write(cache / path.name, content)
-    _write(path, content)
+    _write(path, keep_certificate(hosts, cache) if cache else Authority(only=hosts).issue(hosts))
     return path
+
+
+def keep_certificate(hosts: Collection[str], cache: Path) -> bytes:
+    """Return what `certificate_for` writes: from `cache`, or else new, and then kept there."""
+    path = cache / _file_name(hosts)
+    if (content := _cached(path, time.time())) is None:
+        content = Authority(only=hosts).issue(hosts)
+        # A node still serves if the disk of its home is full.
+        with suppress(OSError):
+            _write(path, content)
+    return content
 
 
 class HostCertificates:

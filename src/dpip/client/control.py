@@ -28,7 +28,6 @@ import json
 import os
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
@@ -458,6 +457,8 @@ def start(
     default that of this process, so that it has the same index as with `dpip node run`.
     Raises the error that the node reported, or StartFailed.
     """
+    import tempfile
+
     command = [sys.executable, *_RUN, "--background", "--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(

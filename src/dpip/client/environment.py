@@ -21,7 +21,6 @@ import re
 import shutil
 import signal
 import subprocess
-import tempfile
 import threading
 import time
 from functools import partial
@@ -180,10 +179,14 @@ def _in_folder_below(
         disk_errors(parent or Path(os.environ.get("TMPDIR") or "/tmp")),
         contextlib.ExitStack() as stack,
     ):
-        if parent is not None:
+        if parent is None:
+            import tempfile  # noqa: PLC0415 - slow, and each install would wait for it
+
+            parent = Path(tempfile.gettempdir())
+        else:
             parent.mkdir(0o700, parents=True, exist_ok=True)
             _remove_abandoned(parent)
-        folder = Path(tempfile.mkdtemp(prefix="dpip-", dir=parent))
+        (folder := parent / f"dpip-{os.urandom(8).hex()}").mkdir(0o700)
         stack.callback(partial(shutil.rmtree, folder, ignore_errors=True))
         # The lock shows `_remove_abandoned` of other commands that this proxy still runs.
         stack.callback(try_lock(folder / _IN_USE))

@@ -30,7 +30,7 @@ connections and chooses their way, and `proxy_connections.py` serves them.
 from __future__ import annotations
 
 import contextlib
-import secrets
+import os
 import socket
 import threading
 from typing import TYPE_CHECKING, NamedTuple
@@ -139,7 +139,7 @@ class Proxy:
         """Hosts that get tunnels from now on, see `leave_to_tools`."""
         self.closed = threading.Event()
         self.listener = socket.create_server(("127.0.0.1", 0), backlog=128)
-        self.password = secrets.token_urlsafe(24)
+        self.password = os.urandom(24).hex()
         self.url = f"http://{USER}:{self.password}@127.0.0.1:{self.listener.getsockname()[1]}"
 
     def close(self) -> None:

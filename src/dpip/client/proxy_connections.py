@@ -19,7 +19,7 @@ from urllib.parse import unquote, urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import ONLY_CACHED, REDIRECTS, origin
-from dpip.base.system.sockets import client_commands
+from dpip.base.system.sockets import client_commands, send_together
 from dpip.client.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
@@ -284,7 +284,7 @@ class _Requests:
                     received = server.recv(PIECE) if request.is_complete else _available(server)
                     if received == b"":
                         return False
-                    client.sendall(received or b"")
+                    send_together(client, received or b"")
                 elif request.is_complete:
                     # The client sends its next request, or leaves. So it has the whole response.
                     return True

@@ -32,7 +32,7 @@ _TIMEOUTS = (
     *("POETRY_REQUESTS_TIMEOUT", "PDM_REQUEST_TIMEOUT"),
 )
 _PROXY_VARIABLE = r"(?im)^\s*(?:export\s+)?(?:https?|no|pip)_proxy\s*="
-UV_SYNC_DOWNLOADS = 12
+UV_SYNC_DOWNLOADS = 16
 """Files that `uv sync` downloads at a time through the proxy."""
 _UV_DOWNLOADS = "UV_CONCURRENT_DOWNLOADS"
 _LOOPBACK = "localhost,127.0.0.1,::1"

@@ -14,6 +14,7 @@ from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
 from dpip.cache.files.traffic import Traffic
 from dpip.client.ipc.owner import Owner
+from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.admin.operations import StateChanges
 from dpip.node.index import Index
@@ -23,7 +24,7 @@ from dpip.node.readiness import Readiness
 from dpip.node.relay.default_indexes import DefaultIndexes
 from dpip.node.supervisor import Supervisor
 from dpip.store.catalog.totals import additions, totals
-from dpip.store.content_store import rebuild_archive
+from dpip.store.content_store import may_rebuild, rebuild_archive
 from dpip.store.owner_files import Audience
 from dpip.store.stores import save_index_url
 
@@ -69,11 +70,10 @@ class NodeCore:
         counted = None if stored.home.is_guest else catalog.get_mark(TRAFFIC_MARK)
         self.traffic = Traffic.decode(counted or "")
         self.origin = OriginSource(index.files, settings.offline, settings.timeouts.index_retry)
-        self.file_sources: list[BlobSource] = [
-            BucketSource(archives, index.is_private),
-            self.origin,
-        ]
-        """In the order in which they are asked. Those of features come between these two."""
+        self.file_sources: list[BlobSource] = [self.origin]
+        """In the order in which they are asked. Those of features come just before the origin."""
+        if isinstance(archives, SharedArchiveStore):
+            self.file_sources.insert(0, BucketSource(archives, index.is_private))
         self.downloader = Downloader(
             sources=self.file_sources,
             traffic=self.traffic,
@@ -99,6 +99,7 @@ class NodeCore:
             offline=settings.offline,
             timeouts=settings.timeouts,
             rebuild_archive=partial(rebuild_archive, stored.contents),
+            may_rebuild=partial(may_rebuild, stored.contents),
             on_use=self.used.add,
         )
         self.provenances = ProvenanceStore(catalog, index.files, offline=settings.offline)

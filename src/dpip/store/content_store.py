@@ -222,6 +222,12 @@ def open_blocks(home: Path, max_size: float = inf) -> tuple[DiskBlockstore, bool
         return reindex(Home(home).blocks, time.time), True
 
 
+def may_rebuild(archives: Archives, sha256: str) -> bool:
+    """Return whether `rebuild_archive` knows an archive. Quick. Raises StoreDamaged, StoreBusy."""
+    with ipfs_errors():
+        return archives.find(sha256) is not None
+
+
 def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
     """Return a complete archive, rebuilt if its file was dropped; None if it is not known.
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from typing import TYPE_CHECKING
 
 from dpip.base.system.files import sync_folder
@@ -27,6 +28,15 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 
+def _exists(path: str) -> bool:
+    """Like `Path.exists`, which takes five times as long. A file request asks several times."""
+    try:
+        os.stat(path)  # noqa: PTH116
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
+
+
 class MarkedFiles:
     """A set of SHA-256 hashes. Only `in` sees what other processes have added meanwhile."""
 
@@ -40,7 +50,7 @@ class MarkedFiles:
         name = str(sha256)
         # The node goes on storing files while a command publishes, which may take hours.
         return name in self._hashes or (
-            is_sha256(name) and any((folder / name).exists() for folder in self._folders)
+            is_sha256(name) and any(_exists(f"{folder}/{name}") for folder in self._folders)
         )
 
     def __iter__(self) -> Iterator[str]:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import logging
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from dpip.simple.model import File, Project
 from dpip.simple.names import project_from_filename
+from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.soundness import hash_archive
 
@@ -47,23 +47,37 @@ def rebuild_catalog(
 
 
 async def compute_missing_cids(catalog: Catalog, archives: ArchiveStore) -> None:
-    """Compute missing CIDs in the background; delete archives whose SHA-256 is wrong."""
-    while rows := catalog.read("SELECT sha256 FROM archives WHERE cid IS NULL LIMIT 500"):
+    """Call `complete_hashes` for all archives without a CID."""
+    query = "SELECT sha256 FROM archives WHERE cid IS NULL AND sha256>? ORDER BY sha256 LIMIT 500"
+    sha256 = ""
+    while rows := catalog.read(query, sha256):
         for (sha256,) in rows:
-            record = catalog.archive(sha256)
-            if record is not None:
-                await _complete(catalog, archives, record)
+            await complete_hashes(catalog, archives, sha256)
 
 
-async def _complete(catalog: Catalog, archives: ArchiveStore, record: ArchiveRecord) -> None:
-    whole = archives.find(record.sha256, record.filename)
-    sha256, cid = ("", "") if whole is None else await asyncio.to_thread(hash_archive, whole)
-    if sha256 == record.sha256:
-        await asyncio.wrap_future(catalog.put_archive(dataclasses.replace(record, cid=cid)))
+async def complete_hashes(catalog: Catalog, archives: ArchiveStore, sha256: str) -> None:
+    """Record the CID and the BLAKE2b of an archive; delete it if its SHA-256 is wrong.
+
+    They are missing after a rebuild, and after a download that an install has waited for. Raises
+    OSError and the errors of the catalog.
+    """
+    record = catalog.archive(sha256)
+    if record is None or record.cid is not None:
         return
-    log.warning("%s has the wrong SHA-256; deleted", record.filename)
-    archives.delete(record.sha256)
-    await asyncio.wrap_future(catalog.drop_archive(record.sha256))
+    if (whole := archives.find(sha256, record.filename)) is None:
+        # It is kept as chunks by now, or it is lost. Maintenance knows which.
+        return
+    found, cid = await asyncio.to_thread(hash_archive, whole)
+    if found != sha256:
+        log.warning("%s has the wrong SHA-256; deleted", record.filename)
+        archives.delete(sha256)
+        await asyncio.wrap_future(catalog.drop_archive(sha256))
+        return
+    with whole.open() as file:
+        path = DigestPath(await asyncio.to_thread(blake2b_of, file), record.filename)
+    # Writes keep their order, so an archive with a CID has this mark too.
+    catalog.set_mark(path.key, sha256)
+    await asyncio.wrap_future(catalog.set_cid(sha256, cid))
 
 
 def _record(stored: StoredArchive, now: float) -> ArchiveRecord:

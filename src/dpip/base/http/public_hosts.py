@@ -16,6 +16,7 @@ one URL below which all its files are. A host without a path is taken to have it
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit
 
@@ -102,6 +103,7 @@ def _root(text: str, entry: str) -> str:
     return root
 
 
+@lru_cache(256)
 def is_plain_url(url: str) -> bool:
     """Return whether a URL has no login and no query, and a path that all servers read alike."""
     if not url.startswith(("http://", "https://")) or "?" in url:

@@ -83,6 +83,16 @@ def _commands_by_psutil(ends: tuple[Any, ...]) -> Iterator[list[str]]:
                 yield child.cmdline()
 
 
+def send_together(connection: socket.socket, data: bytes) -> None:
+    """Send data in few packets. Otherwise each 16 KB record of TLS would wake the receiver."""
+    if sys.platform == "linux" and len(data) > 2**14:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        connection.sendall(data)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+    else:
+        connection.sendall(data)
+
+
 def interrupt(connection: socket.socket) -> None:
     """End a connection, and wake the thread that waits for it."""
     with contextlib.suppress(OSError):

@@ -4,18 +4,28 @@ The bytes come from an ordered list of sources (`sources.py`, `file_transfer.py`
 wrong hash is deleted, and never stored. If no client has received a byte of it, it is downloaded
 again at once; otherwise it gets a new edition (`partial_download.py`), so that no client resumes a
 wrong file.
+
+On a small machine, all that the node does during an install is time that the tool lacks. So what
+the tool does not need is put off (`Waiter`):
+
+    verified ── downloads pause ──> stored ── downloads have ended ──> CID and BLAKE2b
+
+Only the tools of a command get a file before it is stored, because only a command can wait for
+that at its end, when it asks for its warnings (`store_now`). By then it is mostly done, because the
+tool has been installing. A command that starts meanwhile waits for it too.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import enum
 import hashlib
 import logging
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cachetools import LRUCache
 
@@ -24,16 +34,20 @@ from dpip.cache.files.file_transfer import FileTransfer
 from dpip.cache.files.partial_download import Editions, PartialDownload, delete_part
 from dpip.cache.files.sources import ORIGIN, FileRequest, StoredCopy
 from dpip.cache.files.traffic import Traffic
+from dpip.cache.postponement import Postponement
 from dpip.home import disk_errors
+from dpip.ipfs.archive import SharedArchiveStore
 from dpip.simple.client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.store.catalog.digest_paths import blake2b_of
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.url_contents import UrlContent, note_content, url_digest
+from dpip.store.rebuild import complete_hashes
 from dpip.store.soundness import is_sound, wrong_hash
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Coroutine, Sequence
     from pathlib import Path
 
     from dpip.base.timeouts import Timeouts
@@ -57,6 +71,14 @@ STORING_THREADS = 16
 MAX_INVALID_FILES = 1000
 MAX_FOLLOW_UP_DELAY = 5.0
 """Longest time in seconds for which a follow-up waits for other downloads."""
+
+
+class Waiter(enum.Enum):
+    """Who waits for a download. That decides which work is put off."""
+
+    NOBODY = "no install, as when a mirror is synchronized"
+    CLIENT = "any client: hashes that do not verify a large file are computed afterwards"
+    COMMAND = "a tool under `dpip run`: a file with a known SHA-256 is also stored afterwards"
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +126,7 @@ class Downloader:
     ) -> None:
         self._sources = sources
         self._archives = archives
+        self._has_bucket = isinstance(archives, SharedArchiveStore)
         self._catalog = catalog
         self._now = now
         self._max_size = max_size
@@ -117,9 +140,13 @@ class Downloader:
         self._busy_origins: set[str] = set()
         self._running: dict[str, PartialDownload] = {}
         """By `_download_id`."""
+        self._for_commands: set[PartialDownload] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._following_up: set[asyncio.Task[None]] = set()
-        self._none_running = asyncio.Event()
+        self._until_received = Postponement(timeouts.quiet_downloads)
+        self._until_none_runs = Postponement(0)
+        self._until_quiet = Postponement(timeouts.quiet_tools)
+        self._hashing = asyncio.Lock()
         self._storing = ThreadPoolExecutor(STORING_THREADS, "store")
 
     def after_storing(self, follow_up: Callable[[FileRecord], Awaitable[None]]) -> None:
@@ -148,28 +175,41 @@ class Downloader:
         return self._archives.scratch / f"{_download_id(record)}.part"
 
     def fetch(
-        self, record: FileRecord, *, origin: FileFetcher | None = None, shareable: bool = True
+        self,
+        record: FileRecord,
+        *,
+        origin: FileFetcher | None = None,
+        shareable: bool = True,
+        waiter: Waiter = Waiter.NOBODY,
     ) -> PartialDownload:
         """Return the download of a file, starting it if none is running.
 
         It continues if all clients disconnect, so that the next one finds the whole file. `origin`
         is asked in place of upstream. Unless `shareable`, peers and the bucket are neither asked
-        for the file nor offered it. The call that starts a download decides both.
+        for the file nor offered it. The call that starts a download decides both, and the `waiter`.
         """
+        if self._has_bucket:
+            # To read a file again would be another download, and no command waits for uploads.
+            waiter = Waiter.NOBODY
         download = self._running.get(_download_id(record))
         if download is None:
             if self._audience is not None:
                 self._audience.before_download(record)
             part, error = self._part(record), self._origin_error(record)
-            request = FileRequest(record, part, self._max_size, origin, shareable, error)
+            later = waiter is not Waiter.NOBODY
+            request = FileRequest(record, part, self._max_size, origin, shareable, error, later)
             download = self._running[_download_id(record)] = PartialDownload(record.key)
+            if waiter is Waiter.COMMAND:
+                self._for_commands.add(download)
             if error is None:
                 self._busy_origins.add(_origin_id(record))
-            self._none_running.clear()
             self._traffic.start_download(record.key)
             self._run_in_background(
                 asyncio.create_task(self._run(request, download), name=f"fetch {record.filename}")
             )
+        elif waiter is not Waiter.COMMAND and not download.is_released:
+            # This client may look for the file in the store as soon as it has the end.
+            self._for_commands.discard(download)
         return download
 
     def _run_in_background(self, task: asyncio.Task[None]) -> None:
@@ -178,12 +218,26 @@ class Downloader:
         task.add_done_callback(self._tasks.discard)
 
     async def wait_for_follow_ups(self) -> None:
-        """Wait for the follow-ups of the files that are stored by now, not for later ones."""
+        """Wait for the follow-ups and hashes of the files stored by now, not for later ones."""
         if self._following_up:
             await asyncio.wait(set(self._following_up))
 
+    def is_about_to_store(self, key: str) -> bool:
+        """Return whether the tool of a command has got a file that is not stored yet."""
+        return any(each.key == key and each.is_released for each in self._for_commands)
+
+    async def store_now(self) -> None:
+        """Store the files that the tools of any command have got, and wait a while for that."""
+        self._until_received.end()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._timeouts.storing):
+                for download in [each for each in self._for_commands if each.is_released]:
+                    with contextlib.suppress(DpipError):
+                        await download.wait_finished()
+
     async def close(self) -> None:
         """Cancel all downloads and end their threads; the partial files stay, to be resumed."""
+        await self.store_now()
         while self._tasks:
             for task in self._tasks:
                 task.cancel()
@@ -196,12 +250,10 @@ class Downloader:
     async def _run(self, request: FileRequest, download: PartialDownload) -> None:
         record = request.record
         try:
-            download.finish(await self._download(request, download))
+            with self._until_none_runs.busy(), self._until_quiet.busy():
+                download.finish(await self._download(request, download))
             if self._follow_ups and record.index_url == OWN_INDEX:
-                task = asyncio.create_task(self._follow_up(record))
-                self._run_in_background(task)
-                self._following_up.add(task)
-                task.add_done_callback(self._following_up.discard)
+                self._start_follow_up(self._follow_up(record))
         except DpipError as error:
             # Messages may contain a hash or a time, so equal errors are grouped by slug.
             extra = {"cause": f"fetching {record.filename}: {error.slug}"}
@@ -215,21 +267,32 @@ class Downloader:
             raise
         finally:
             del self._running[_download_id(record)]
+            self._for_commands.discard(download)
             if request.origin_error is None:
                 self._busy_origins.discard(_origin_id(record))
-            if not self._running:
-                self._none_running.set()
+
+    def _start_follow_up(self, follow_up: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(follow_up)
+        self._run_in_background(task)
+        self._following_up.add(task)
+        task.add_done_callback(self._following_up.discard)
 
     async def _follow_up(self, record: FileRecord) -> None:
         """Call the follow-ups. Running downloads go first, unless a page lacks the file's hash."""
         # Follow-ups read the wheel or fetch attestations, and would slow down the install that
         # is downloading the other files.
-        delay = MAX_FOLLOW_UP_DELAY if record.sha256 else 0
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(delay):
-                await self._none_running.wait()
+        await self._until_none_runs.wait(MAX_FOLLOW_UP_DELAY if record.sha256 else 0)
         for follow_up in self._follow_ups:
             await follow_up(record)
+
+    async def _hash_later(self, sha256: str) -> None:
+        """Compute the hashes that a download has left out. After a kill, the next node does."""
+        await self._until_quiet.wait(MAX_FOLLOW_UP_DELAY)
+        async with self._hashing:
+            try:
+                await complete_hashes(self._catalog, self._archives, sha256)
+            except (DpipError, OSError) as error:
+                log.warning("cannot compute the CID of the archive %s: %s", sha256, error)
 
     async def _download(self, request: FileRequest, download: PartialDownload) -> StoredArchive:
         """Store a file, and count which source has sent how much of it."""
@@ -260,7 +323,8 @@ class Downloader:
         for attempt in range(1, MAX_ATTEMPTS + 1):
             sent = ""
             try:
-                found = await transfer.run()
+                with self._until_received.busy():
+                    found = await transfer.run()
                 if not isinstance(found, StoredCopy):
                     sent = found.sha256
                     return await self._store(record, found, transfer)
@@ -331,8 +395,12 @@ class Downloader:
     ) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
         part, sha256 = transfer.path, found.sha256
-        detail, path = "", record.digest_path
-        if record.required_blake2b not in {"", found.blake2b}:
+        detail, path, blake2b = "", record.digest_path, found.blake2b
+        if record.required_blake2b and not blake2b and not transfer.is_from_origin:
+            # It was left for later, but only the bytes of the URL itself need no such proof.
+            with disk_errors(part), part.open("rb") as file:
+                blake2b = await asyncio.to_thread(blake2b_of, file)
+        if blake2b and record.required_blake2b not in {"", blake2b}:
             detail = "its BLAKE2b differs from the one in its URL"
         elif record.sha256 is not None and sha256 != record.sha256:
             detail = f"expected SHA-256 {record.sha256}, got {sha256}"
@@ -355,16 +423,32 @@ class Downloader:
                 fault="wrong-hash",
             )
         self._invalid.pop(_origin_id(record), None)
-        if path is not None and path.blake2b == found.blake2b:
-            # Rules about a SHA-256 need this before a client gets the last byte.
-            await asyncio.wrap_future(self._catalog.set_mark(path.key, sha256))
+        await self._serve_before_storing(record, transfer)
+        if path is not None and path.blake2b == blake2b:
+            marking = self._catalog.set_mark(path.key, sha256)
+            if record.is_known_by_digest:
+                # Rules about a SHA-256 need this before a client gets the last byte. Otherwise
+                # it is enough that `_record` waits for a later write.
+                await asyncio.wrap_future(marking)
         # Before the file is in the store, where anybody could request it by its hash.
         if self._audience is not None:
             await self._audience.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(record, part, sha256)
         await self._record(record, whole, found.cid, transfer)
+        if found.cid is None:
+            self._start_follow_up(self._hash_later(sha256))
         return whole
+
+    async def _serve_before_storing(self, record: FileRecord, transfer: FileTransfer) -> None:
+        """If only the tools of commands wait for a verified file, let them have it first."""
+        download = self._running[_download_id(record)]
+        # Other files have to be in the catalog first: rules look up their hash there, and the
+        # warning about a deleted file their source.
+        if download in self._for_commands and record.sha256 and transfer.is_from_origin:
+            download.release(transfer.path, transfer.position)
+            if not transfer.has_peers:
+                await self._until_received.wait(self._timeouts.postponed_file)
 
     async def _put(self, record: FileRecord, part: Path, sha256: str) -> StoredArchive:
         """Move a verified file into the store. Clients do not wait for a slow upload."""
@@ -379,7 +463,7 @@ class Downloader:
             timer.cancel()
 
     async def _record(
-        self, record: FileRecord, file: StoredArchive, cid: str, transfer: FileTransfer
+        self, record: FileRecord, file: StoredArchive, cid: str | None, transfer: FileTransfer
     ) -> None:
         origin = transfer.source
         stored = ArchiveRecord(

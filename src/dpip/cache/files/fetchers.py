@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import FileFetcher
     from dpip.simple.client import FileStream, Range
     from dpip.simple.page import Validators
+    from dpip.store.catalog.file_records import FileRecord
 
 
 class FilesByUrl:
@@ -59,6 +60,11 @@ class FilesByProject(FilesByUrl):
     def fetcher_for(self, project: str) -> FileFetcher:
         """Return the fetcher for the files of a project."""
         return self._index_of(project) or self.default
+
+
+def fetcher_for(files: FileFetcher, record: FileRecord) -> FileFetcher:
+    """Return the fetcher for a file, its metadata and its provenance."""
+    return files.fetcher_for(record.project) if isinstance(files, FilesByProject) else files
 
 
 class FilesByScheme(FilesByUrl):

@@ -44,7 +44,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.cache.files.partial_download import PartState, PartWriter
-from dpip.cache.files.sources import StoredCopy
+from dpip.cache.files.sources import ORIGIN, StoredCopy
 from dpip.cache.files.traffic import MissReason
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
@@ -62,15 +62,20 @@ MAX_MISMATCHES = 6
 """Wrong files with untrusted bytes after which only trusted sources are asked."""
 PREVIEW_BYTES = 2**14
 """The most for one file. Each waiting node requests them, so small files get fewer."""
+HASHED_LATER = 2**20
+"""Bytes of a file from which on it is worth reading it again after an install, for more hashes."""
+FAST_DOWNLOAD = 20 * 2**20
+"""Bytes per second that one of the many downloads of an install hardly exceeds."""
 
 
 class Transferred(NamedTuple):
     """The hashes of a complete partial file, which may be wrong."""
 
     sha256: str
-    cid: str
+    cid: str | None
+    """None if it is left for later."""
     blake2b: str
-    """Empty unless the URL of the file has such a digest."""
+    """Empty unless the URL of the file has such a digest, and if it is left for later."""
 
 
 class FileTransfer:
@@ -104,6 +109,7 @@ class FileTransfer:
         self._is_too_late = False
         """Whether clients have waited for untrusted bytes as long as they can."""
         self._is_discarding = False
+        self._has_failed_before = False
         self.sizes: Counter[str] = Counter()
         """The bytes that each source has added to the file, by its name."""
 
@@ -121,6 +127,16 @@ class FileTransfer:
     def validators(self) -> Validators:
         """The validators that came with the end of the file."""
         return self._reader.validators
+
+    @property
+    def is_from_origin(self) -> bool:
+        """Whether the URL of the file has sent every byte of it, and in this download."""
+        return self.source == ORIGIN and self.sizes[ORIGIN] == self.position
+
+    @property
+    def has_peers(self) -> bool:
+        """Whether other nodes may be waiting for the file to be stored."""
+        return any(reader.has_peers for reader in self._readers)
 
     @property
     def miss_reason(self) -> MissReason:
@@ -167,11 +183,11 @@ class FileTransfer:
             await self._editions.increment(download.key)
         download.edition = self._editions.get(download.key)
 
-        has_failed_before = download.edition > 0 or writer.found is not PartState.NOTHING
+        self._has_failed_before = download.edition > 0 or writer.found is not PartState.NOTHING
         if writer.found is PartState.UNKNOWN:
             # Nothing shows that the bytes on disk are intact, so clients wait for the hash.
             download.check_delay = inf
-        elif has_failed_before:
+        elif self._has_failed_before:
             # It may fail again. As long as no client has a byte, it can be repeated unnoticed.
             download.check_delay = self._timeouts.hash_check_after_failure
         else:
@@ -322,8 +338,24 @@ class FileTransfer:
 
     def start(self, size: int | None) -> None:
         """Let clients read, unless untrusted bytes are in the way; see `Sink`."""
-        if not self._writer.has_untrusted:
-            self._download.start(self._request.path, size)
+        if self._writer.has_untrusted:
+            return
+        if size is not None and self.is_from_origin:
+            self._expect_from_origin(size)
+        self._download.start(self._request.path, size)
+
+    def _expect_from_origin(self, size: int) -> None:
+        """Leave out what would only delay the clients of a file that its own URL sends."""
+        self._writer.size = size
+        if self._request.may_hash_later and size > HASHED_LATER:
+            self._writer.leave_out_cid()
+            # Peers may ask for the file by this digest as soon as it is stored.
+            if self._record.sha256 is not None and not self.has_peers:
+                self._writer.leave_out_blake2b()
+        if not self._has_failed_before and size > FAST_DOWNLOAD * self._download.check_delay:
+            # It will not be verified by then. uv begins with its largest wheels, and would only
+            # be kept from unpacking them.
+            self._download.check_delay = 0.0
 
     async def write(self, data: bytes) -> None:
         """Append bytes of the current source; see `Sink`."""

@@ -40,7 +40,8 @@ from dpip.cache.files.archive_metadata import (
     read_remote_metadata,
     read_wheel_metadata,
 )
-from dpip.cache.protocols import fetcher_for
+from dpip.cache.files.downloads import Waiter
+from dpip.cache.files.fetchers import fetcher_for
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.archive.zips import TAIL
 from dpip.simple.archive_metadata import MAX_METADATA
@@ -56,7 +57,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
     WholeFile,
 )
-from dpip.store.catalog.digest_paths import DigestPath, new_blake2b
+from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.content_store import StoreDamaged
 
@@ -98,6 +99,7 @@ class Files:
         offline: bool,
         timeouts: Timeouts,
         rebuild_archive: Callable[[str], StoredArchive | None] = lambda _: None,
+        may_rebuild: Callable[[str], bool] = lambda _: True,
         on_use: Callable[[str], None] = lambda _: None,
     ) -> None:
         self.share_metadata: ShareMetadata = lambda _, download: download()
@@ -109,9 +111,12 @@ class Files:
         self._offline = offline
         self._timeouts = timeouts
         self._rebuild_archive = rebuild_archive
+        self._may_rebuild = may_rebuild
+        """Spares a new file the thread for `rebuild_archive`."""
         self._on_use = on_use
         self._requested: FileRecord | None = None
-        """Set by `for_file`, as are the next two."""
+        """Set by `for_file`, as are the next three."""
+        self._waiter = Waiter.CLIENT
         self._must_download = self._relays_metadata = False
         self._store_paused_until = 0.0
         self._sizes: dict[str, int] = {}
@@ -138,6 +143,7 @@ class Files:
         *,
         download: bool = False,
         relays_metadata: bool = False,
+        waiter: Waiter = Waiter.CLIENT,
     ) -> Files:
         """Return these files for one request: `record` comes from `origin`.
 
@@ -146,7 +152,7 @@ class Files:
         """
         files = copy.copy(self)
         files._requested, files._upstream, files._must_download = record, origin, download
-        files._relays_metadata = relays_metadata
+        files._relays_metadata, files._waiter = relays_metadata, waiter
         return files
 
     def whole(self, key: str, filename: str) -> WholeFile | None:
@@ -165,11 +171,8 @@ class Files:
             found = self._archives.find(sha256) or self._rebuild_archive(sha256)
             if found is None:
                 return None
-            hasher = new_blake2b()
             with found.open() as file:
-                while data := file.read(2**20):
-                    hasher.update(data)
-            return hasher.hexdigest()
+                return blake2b_of(file)
 
         if not (self._catalog.is_stored(sha256) or self._archives.find(sha256, path.filename)):
             return False
@@ -239,6 +242,9 @@ class Files:
 
     async def open(self, key: str, filename: str) -> WholeFile | ArrivingFile:
         """Return a file, downloading it if necessary; concurrent requests share one download."""
+        if self._downloader.is_about_to_store(key):
+            # It may have come from another URL, whose download this request would not join.
+            await self.store_now()
         if (whole := self.whole(key, filename)) is not None:
             if whole.archive.path is not None:
                 return whole
@@ -255,6 +261,9 @@ class Files:
         if not self._offline and not self._downloader.has_room(record.size):
             return await self._stream_unstored(record, "no room on the disk")
         download = self._fetch(record)
+        if self._downloader.is_about_to_store(key):
+            # Only since the check above. This client may go on to look for the file in the store.
+            await self.store_now()
         try:
             stored = await download.wait_started()
         except (DiskFull, HomeNotWritable) as error:
@@ -266,6 +275,10 @@ class Files:
             return ArrivingFile(download.chunks(), download.size, key, download.edition)
         # It has arrived within the first moment, as most small files do, and is verified.
         return self._edition(key, stored)
+
+    async def store_now(self) -> None:
+        """Store the files that the tools of commands have got, see `Downloader.store_now`."""
+        await self._downloader.store_now()
 
     async def unstored(self, key: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
         """Return a file that only a download could bring, to read parts of it from its host.
@@ -500,6 +513,8 @@ class Files:
         if record.sha256 is None or self._must_download:
             return None
         try:
+            if not self._may_rebuild(record.sha256):
+                return None
             found = await asyncio.to_thread(self._rebuild_archive, record.sha256)
         except StoreDamaged as error:
             log.warning(
@@ -519,7 +534,9 @@ class Files:
         # Such a download shows what a URL has. Others would only show that the hash exists.
         must_ask_host = self._must_download and record.index_url == PUBLIC_URLS
         shareable = record.is_shareable and not must_ask_host
-        return self._downloader.fetch(record, origin=origin, shareable=shareable)
+        return self._downloader.fetch(
+            record, origin=origin, shareable=shareable, waiter=self._waiter
+        )
 
     def _find(self, key: str, filename: str) -> FileRecord | None:
         # The relay has chosen this record among all that list the file, and its page may not be

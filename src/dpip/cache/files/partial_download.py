@@ -68,7 +68,7 @@ class PartialDownload:
         self.has_readers = False
         """Whether clients may have bytes of the file, so that it cannot be restarted unnoticed."""
         self._started = 0.0
-        self._is_released = False
+        self.is_released = False
         """Whether the file is verified, although it is not stored yet; see `release`."""
         self._part: Path | None = None
         self._outcome: StoredArchive | DpipError | None = None
@@ -88,6 +88,7 @@ class PartialDownload:
         """Discard everything received so far. Only allowed without readers."""
         assert not self.has_readers, "clients have received data"
         self._part, self.size, self.written, self.preview = None, None, 0, b""
+        self.is_released = False
 
     def advance(self, written: int) -> None:
         """Report that the first `written` bytes can be read."""
@@ -109,7 +110,7 @@ class PartialDownload:
 
     def release(self, part: Path, size: int) -> None:
         """Let clients read all of a verified file that is not stored yet."""
-        self._is_released, self.check_delay, self.written = True, 0.0, size
+        self.is_released, self.check_delay, self.written = True, 0.0, size
         self.start(part, size)
 
     def finish(self, outcome: StoredArchive | DpipError) -> None:
@@ -157,9 +158,10 @@ class PartialDownload:
         """Yield the file from its first byte; ends only if the file is complete and verified."""
         position, file = 0, None
         with contextlib.ExitStack() as opened:
-            while not isinstance(self._outcome, DpipError):
+            # A released file is right, even if storing it has failed since, as on a full disk.
+            while self.is_released or not isinstance(self._outcome, DpipError):
                 changed = self._changed
-                is_verified = self._is_released or self._outcome is not None
+                is_verified = self.is_released or self._outcome is not None
                 # Any byte may turn out to be the last one: not all hosts state the size.
                 held_back = 0 if is_verified else 1
                 readable = self.written - held_back
@@ -185,10 +187,10 @@ class PartialDownload:
         """Open the partial file, or the stored archive that it has become."""
         while True:
             changed, outcome = self._changed, self._outcome
-            if isinstance(outcome, DpipError):
+            if isinstance(outcome, DpipError) and not self.is_released:
                 raise outcome
             try:
-                if outcome is not None:
+                if isinstance(outcome, StoredArchive):
                     return outcome.open()
                 assert self._part is not None, "chunks() before wait_started()"
                 return open_shared(self._part)
@@ -255,7 +257,7 @@ MAX_BUFFERED = 2**19
 """Bytes of a download that wait for the disk. A tool may start fifty downloads at once."""
 READ_SIZE = 2**20
 HASHED_AT_ONCE = 2**18
-"""Bytes of a file whose CID takes less time than passing it to a thread, as with most wheels."""
+"""Bytes that take less time to write and hash than to pass to a thread, as most wheels do."""
 _SUM = struct.Struct("<II")
 """The length and the CRC-32 of one batch."""
 
@@ -277,10 +279,13 @@ class PartWriter:
     ) -> None:
         self._path = part
         self._file = _open_part(part)
-        self._checksums = _open_part(_sums_of(part))
+        self._checksums: BinaryIO | None = None
+        """Opened when it is needed: most wheels arrive in one batch."""
+        self.size: int | None = None
+        """That of the complete file, if a trusted source has said it."""
         self._sha256 = hashlib.sha256()
         self._blake2b = new_blake2b() if with_blake2b else None
-        self._content = FileHasher()
+        self._content: FileHasher | None = FileHasher()
         self._advanced = advanced
         self._waiting: list[bytes] = []
         self._waiting_size = 0
@@ -300,12 +305,20 @@ class PartWriter:
         """Whether the file has bytes of an untrusted source."""
         return self._first_untrusted is not None
 
+    def leave_out_cid(self) -> None:
+        """Compute no CID from now on."""
+        self._content = None
+
+    def leave_out_blake2b(self) -> None:
+        """Compute no BLAKE2b from now on."""
+        self._blake2b = None
+
     async def resume(self) -> None:
         """Verify and hash the data of an earlier download."""
         size = 0
-        # The files are open for appending, so the position is their size. Most are new, and
-        # need no thread.
-        if self._file.tell() or self._checksums.tell():
+        # The file is open for appending, so the position is its size. Most are new, and need no
+        # thread.
+        if self._file.tell() or _sums_of(self._path).exists():
             size = await asyncio.to_thread(self._check)
         for offset in range(0, size, READ_SIZE):
             data = read_at(self._file.fileno(), READ_SIZE, offset)
@@ -315,7 +328,7 @@ class PartWriter:
 
     def _check(self) -> int:
         """Cut off damaged data; return the remaining size."""
-        part, sums = self._file.fileno(), self._checksums.fileno()
+        part, sums = self._file.fileno(), self._open_checksums().fileno()
         size = os.fstat(part).st_size
         checksums = read_at(sums, os.fstat(sums).st_size, 0)
         if not checksums:
@@ -336,6 +349,10 @@ class PartWriter:
         os.ftruncate(part, intact_size)
         os.ftruncate(sums, intact_batches * _SUM.size)
         return intact_size
+
+    def _open_checksums(self) -> BinaryIO:
+        self._checksums = self._checksums or _open_part(_sums_of(self._path))
+        return self._checksums
 
     async def write(self, data: bytes, *, is_trusted: bool = True) -> None:
         """Add received data; waits only if too much is buffered.
@@ -367,29 +384,33 @@ class PartWriter:
         """The BLAKE2b-256 of what `sha256` has covered, in hexadecimal; "" unless it is wanted."""
         return self._blake2b.hexdigest() if self._blake2b else ""
 
-    async def finish(self) -> tuple[str, str]:
-        """Complete the file; return the SHA-256 in hexadecimal, and the CID."""
+    async def finish(self) -> tuple[str, str | None]:
+        """Complete the file; return the SHA-256 in hexadecimal, and the CID if it is wanted."""
         sha256 = await self.sha256()
-        if self._written <= HASHED_AT_ONCE:
-            content = self._content.finish()
+        if self._content is None:
+            cid = None
+        elif self._written <= HASHED_AT_ONCE:
+            cid = str(self._content.finish().cid)
         else:
-            content = await asyncio.to_thread(self._content.finish)
+            cid = str((await asyncio.to_thread(self._content.finish)).cid)
         self._file.close()
-        self._checksums.close()
-        _sums_of(self._path).unlink(missing_ok=True)
-        return sha256, str(content.cid)
+        if self._checksums is not None:
+            self._checksums.close()
+            _sums_of(self._path).unlink(missing_ok=True)
+        return sha256, cid
 
     async def close(self) -> None:
         """Close the files. Of an unfinished download, the trusted part is kept."""
         if self._flush is not None:
-            await asyncio.wait([self._flush])
+            if not self._flush.done():
+                await asyncio.wait([self._flush])
             # Retrieved, or asyncio would log it. The download has ended anyway.
             self._flush.exception()
         # `finish` has closed it, and the complete file must stay as it is.
         if self._file.closed:
             return
         with contextlib.suppress(OSError):
-            with self._file, self._checksums:
+            with self._file, self._checksums or contextlib.nullcontext():
                 if self._first_untrusted is not None:
                     self._file.truncate(self._trusted_part(self._written))
                 is_empty = not self._file.seek(0, os.SEEK_END)
@@ -408,7 +429,10 @@ class PartWriter:
             self._has_room.set()
 
     async def _write_and_hash(self, data: bytes) -> None:
-        await asyncio.to_thread(self._append_and_hash, data)
+        if self._written + len(data) <= HASHED_AT_ONCE:
+            self._append_and_hash(data)
+        else:
+            await asyncio.to_thread(self._append_and_hash, data)
         self._written += len(data)
         self._advanced(self._trusted_part(self._written))
 
@@ -422,10 +446,9 @@ class PartWriter:
 
     def _hash(self, data: bytes) -> None:
         # Leaves are hashed in threads of their own: start them first.
-        self._content.update(data)
-        self._sha256.update(data)
-        if self._blake2b is not None:
-            self._blake2b.update(data)
+        for hasher in (self._content, self._sha256, self._blake2b):
+            if hasher is not None:
+                hasher.update(data)
 
     def _append(self, data: bytes) -> None:
         view = memoryview(data)
@@ -436,8 +459,9 @@ class PartWriter:
             # The file has no buffer, so one call may write only a part.
             while view:
                 view = view[self._file.write(view) :]
-            if trusted:
-                self._checksums.write(_SUM.pack(len(trusted), zlib.crc32(trusted)))
+            # A file that is complete with its first batch will not be resumed.
+            if trusted and len(trusted) != self.size:
+                self._open_checksums().write(_SUM.pack(len(trusted), zlib.crc32(trusted)))
 
 
 def _open_part(path: Path) -> BinaryIO:

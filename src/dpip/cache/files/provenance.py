@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.cache.protocols import fetcher_for
+from dpip.cache.files.fetchers import fetcher_for
 from dpip.simple.provenance import Provenance
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid
 

@@ -30,7 +30,7 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from dpip.cache.protocols import fetcher_for
+from dpip.cache.files.fetchers import fetcher_for
 from dpip.ipfs import DAG_PB, RAW
 from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import RestrictedBlockstore

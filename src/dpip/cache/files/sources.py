@@ -12,8 +12,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from dpip.cache.protocols import fetcher_for
-from dpip.ipfs.archive import SharedArchiveStore
+from dpip.cache.files.fetchers import fetcher_for
 from dpip.simple.client import is_retryable
 from dpip.simple.page import Validators
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid, UpstreamUnavailable
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
     from dpip.base.errors import DpipError
     from dpip.cache.files.traffic import MissReason
     from dpip.cache.protocols import FileFetcher
-    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive import SharedArchiveStore, StoredArchive
     from dpip.simple.client import FileStream, Range
     from dpip.store.catalog.file_records import FileRecord
 
@@ -42,7 +41,8 @@ class FileRequest:
     """A file of at most `max_size` bytes, which is collected at `path`.
 
     `origin` and `shareable`: see `Downloader.fetch`. `origin_error` is set while the origin is not
-    asked, because it has sent wrong bytes for this file.
+    asked, because it has sent wrong bytes for this file. With `may_hash_later`, only the hashes
+    that verify the file have to be computed while it arrives.
     """
 
     record: FileRecord
@@ -51,6 +51,7 @@ class FileRequest:
     origin: FileFetcher | None = None
     shareable: bool = True
     origin_error: DpipError | None = None
+    may_hash_later: bool = False
 
 
 class StoredCopy(NamedTuple):
@@ -97,6 +98,11 @@ class BlobReader(abc.ABC):
     validators = Validators()
     """Those with which the URL of the file has sent it."""
 
+    @property
+    def has_peers(self) -> bool:
+        """Whether other nodes may be reading along. They get the file's end once it is stored."""
+        return False
+
     @abc.abstractmethod
     async def read(self, sink: Sink, *, last_resort: bool) -> bool | StoredCopy:
         """Append the file to `sink`; return True at its end, False to leave the rest to the next.
@@ -129,20 +135,18 @@ class BlobSource(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class BucketSource:
-    """The copies of other homes, if `archives` is an object store that they share.
+    """The copies of other homes, in an object store that they share.
 
     Files from later sources are offered there, unless `is_private` is true for their project.
     """
 
-    archives: ArchiveStore
+    archives: SharedArchiveStore
     is_private: Callable[[str], bool]
 
     def open(self, request: FileRequest) -> BlobReader | None:
         """Return a reader for a public file whose hash is known."""
         record = request.record
-        if not isinstance(self.archives, SharedArchiveStore) or record.sha256 is None:
-            return None
-        if not request.shareable or self.is_private(record.project):
+        if record.sha256 is None or not request.shareable or self.is_private(record.project):
             return None
         return _BucketReader(self.archives, request, record.sha256)
 

@@ -108,14 +108,17 @@ class Traffic:
         if self._month != (month := _month(now)):
             self._month, self._monthly = month, Counter()
         for counters in (self.total, self._monthly, self._hour(int(now // HOUR))):
-            counters.update(amounts)
+            for name, amount in amounts.items():
+                counters[name] += amount
         self.has_changed = True
 
     def _hour(self, hour: int) -> Counter[str]:
         # By number, not by age: a clock that is wrong for a moment must not erase the week.
-        if hour not in self.hours and len(self.hours) >= HOURS_KEPT:
-            del self.hours[next(iter(self.hours))]
-        return self.hours.setdefault(hour, Counter())
+        if hour not in self.hours:
+            if len(self.hours) >= HOURS_KEPT:
+                del self.hours[next(iter(self.hours))]
+            self.hours[hour] = Counter()
+        return self.hours[hour]
 
     def this_month(self, now: float) -> Counter[str]:
         """Return the counters of the current calendar month, in UTC."""

@@ -21,10 +21,11 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.cache.postponement import Postponement
 from dpip.simple.client import QUICK
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Hashable, Iterator
+    from collections.abc import Awaitable, Callable, Hashable
 
     from dpip.base.timeouts import Timeouts
 
@@ -48,33 +49,15 @@ class PageWrites:
         """Each write, with the event that ends its postponement."""
         self._large = asyncio.Semaphore(LARGE_AT_ONCE)
         self._postponed = 0
-        self._requests = 0
-        self._pause: asyncio.TimerHandle | None = None
-        self._is_paused = asyncio.Event()
-        self._is_paused.set()
+        self._until_tools_pause = Postponement(timeouts.quiet_tools, self._start_all)
         self._fetches: dict[Hashable, asyncio.Task[None]] = {}
         self._urgent: dict[asyncio.Task[None], float] = {}
         """Each task of `fetch_now`, with its start by `time.monotonic`."""
         self._fetching = asyncio.Semaphore(FETCHES_AT_ONCE)
 
-    @contextlib.contextmanager
-    def answering(self) -> Iterator[None]:
+    def answering(self) -> contextlib.AbstractContextManager[None]:
         """Note that a tool is waiting for a response."""
-        self._requests += 1
-        self._is_paused.clear()
-        if self._pause is not None:
-            self._pause.cancel()
-        try:
-            yield
-        finally:
-            self._requests -= 1
-            if not self._requests:
-                loop = asyncio.get_running_loop()
-                self._pause = loop.call_later(self._timeouts.quiet_tools, self._on_pause)
-
-    def _on_pause(self) -> None:
-        self._is_paused.set()
-        self._start_all()
+        return self._until_tools_pause.busy()
 
     def fetch_later(self, key: Hashable, fetch: Callable[[], Awaitable[object]]) -> None:
         """Fetch a page once tools pause, unless one with the same key is waiting already."""
@@ -82,17 +65,14 @@ class PageWrites:
         async def run() -> None:
             try:
                 async with self._fetching:
-                    # A busy server never pauses.
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout_at(deadline):
-                            await self._is_paused.wait()
+                    await self._until_tools_pause.wait(deadline - time.monotonic())
                     await fetch()
             except DpipError as error:
                 log.debug("cannot fetch a page after its file: %s", error.message)
             finally:
                 del self._fetches[key]
 
-        deadline = asyncio.get_running_loop().time() + self._timeouts.postponed_page
+        deadline = time.monotonic() + self._timeouts.postponed_page
         if key not in self._fetches:
             self._fetches[key] = asyncio.create_task(run())
 
@@ -115,7 +95,7 @@ class PageWrites:
 
     async def finish_fetches(self, seconds: float) -> None:
         """Do what `fetch_later` has put off, and cancel what has not ended after some seconds."""
-        self._is_paused.set()
+        self._until_tools_pause.end()
         if tasks := (*self._fetches.values(), *self._urgent):
             await asyncio.wait(tasks, timeout=seconds)
             for task in tasks:

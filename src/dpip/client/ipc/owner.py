@@ -18,7 +18,7 @@ The admin API, which changes things, takes a fifth one, valid for one process of
 from __future__ import annotations
 
 import hmac
-import secrets
+import os
 import time
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -55,7 +55,7 @@ class Owner:
             log = logging.getLogger(__name__)
             # On a full or read-only disk the node works, but other processes do not have this key.
             log.warning("cannot create the owner's key in %s: %s", home, error.strerror or error)
-            self._key = secrets.token_bytes(_KEY_SIZE)
+            self._key = os.urandom(_KEY_SIZE)
         self._clock = clock
         self._started = clock()
         self._used: set[str] = set()
@@ -100,7 +100,7 @@ class Owner:
 
     def _issue(self, purpose: str, seconds: float) -> str:
         """Return `EXPIRY.NONCE.SIGNATURE`."""
-        stem = f"{self._clock() + seconds:.0f}.{secrets.token_hex(8)}"
+        stem = f"{self._clock() + seconds:.0f}.{os.urandom(8).hex()}"
         return f"{stem}.{self._sign(f'{purpose}.{stem}')}"
 
     def _expiry(self, purpose: str, text: str) -> float:
@@ -127,10 +127,7 @@ def _read_or_make(path: Path) -> bytes:
             path.unlink(missing_ok=True)
         except FileNotFoundError:
             pass
-        made, temporary = (
-            secrets.token_bytes(_KEY_SIZE),
-            path.with_suffix("." + secrets.token_hex(8)),
-        )
+        made, temporary = os.urandom(_KEY_SIZE), path.with_suffix(f".{os.urandom(8).hex()}")
         file = create(temporary, 0o600)
         try:
             with file:

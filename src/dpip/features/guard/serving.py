@@ -259,7 +259,7 @@ class BlockedContent:
         if archive := self._archives.find(sha256):
             roots += filter(None, (archive.root, archive.profile, archive.recipe))
         elif (record := self._guard.catalog.archive(sha256)) and record.cid:
-            # Maintenance has not added it yet, but its CID was computed during the download.
+            # Maintenance has not added it yet, but the node has computed its CID.
             roots.append(CID.parse(record.cid))
         return roots
 

@@ -51,7 +51,7 @@ def peer_graph(settings: Settings, koi: KoiConnection) -> PeerGraph:
         koi.get_node,
         settings.peer_networks,
         is_trusted=Trust.from_settings(settings.trusted_nodes).trusts,
-        has_contact=bool(settings.first_contact),
+        contact_timeout=settings.timeouts.first_contact if settings.first_contact else 0,
     )
 
 

@@ -48,6 +48,8 @@ class PeerTable:
         `even_failed` adds all that still answer.
         """
         now, peers = time.monotonic(), self.known.values()
+        if not peers:
+            return []  # as for most nodes, which ask this several times for each download
         penalties = Counter(one.location.host for one in peers if one.penalized_until > now)
         del penalties["127.0.0.1"]
 

@@ -14,6 +14,7 @@ import shutil
 import tempfile
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol, runtime_checkable
 
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 _FILENAME = re.compile(r"[^./\\\0][^/\\\0]{0,254}")
+_path = lru_cache(256)(Path)
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,13 +168,17 @@ class LocalArchives:
         """Return an archive: one `stat` if `filename` is its name."""
         if not is_sha256(sha256):
             return None
-        folder = self._whole / sha256[:2] / sha256
+        # Text, because each request looks several times, and a Path costs more than the `stat`.
+        folder = f"{self._whole}/{sha256[:2]}/{sha256}"
         if filename is not None:
             if not _is_filename(filename):
                 return None
             with suppress(OSError):
-                return local_archive(folder / filename, sha256)
-        for path in _entries(folder):
+                about = os.stat(named := f"{folder}/{filename}")  # noqa: PTH116
+                return local_archive(_path(named), sha256, about)
+        if not os.access(folder, os.F_OK):
+            return None
+        for path in _entries(Path(folder)):
             with suppress(OSError):
                 return local_archive(path, sha256)
         return None

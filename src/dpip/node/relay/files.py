@@ -29,6 +29,7 @@ from urllib.parse import unquote
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import client_address
 from dpip.base.http.urls import location_of, origin
+from dpip.cache.files.downloads import Waiter
 from dpip.cache.files.hits import counting_hits
 from dpip.cache.files.sources import ORIGIN
 from dpip.ipfs.archive import is_sha256
@@ -459,8 +460,12 @@ class RelayedFiles:
             await self._rules.check_filename(request.archive_name)
         # What upstream says about a file, such as that it is deleted, is with the node's own index.
         is_upstreams = bool(self._defaults.roots_with_files_at(request.location))
+        # `dpip resolve` and its kind go on with the store, and the response for a direct URL says
+        # what is stored about it.
+        is_plain_install = not (request.context.is_own_command or request.context.is_direct)
+        waiter = Waiter.COMMAND if is_plain_install else Waiter.CLIENT
         try:
-            return await self._serve_file(request, file, judged_as_own=is_upstreams)
+            return await self._serve_file(request, file, judged_as_own=is_upstreams, waiter=waiter)
         except UpstreamInvalid as error:
             # The URL has another file than the command expects. The tool says so best.
             raise NotForPackages(error.message) from None
@@ -515,6 +520,7 @@ class RelayedFiles:
         *,
         download: bool = False,
         judged_as_own: bool = False,
+        waiter: Waiter = Waiter.CLIENT,
     ) -> Response:
         url, catalog = file.index_url, self._catalog.for_index(file.index_url)
         if url not in self._files:
@@ -529,6 +535,7 @@ class RelayedFiles:
             self._index.files if as_node else self._connections.files(request),
             download=download,
             relays_metadata=asks_host and not self._has_own_pages(file),
+            waiter=waiter,
         )
         # The tool has the link and the login itself, so neither is renewed for it.
         server = FileServer(

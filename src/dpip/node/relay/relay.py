@@ -25,8 +25,10 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
-from dpip.base.http.urls import index_root, location_of
+from dpip.base.http.urls import index_root, location_of, origin
+from dpip.client.certificates import keep_certificate
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
+from dpip.home import Home
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_login
 from dpip.node.relay.connections import ToolConnections
@@ -90,7 +92,9 @@ class Relay:
         self._rules = rules
         self._defaults = defaults
         self._own = own
+        self._own_files = files
         self._is_owner = is_owner
+        self._certificates = Home(settings.home).tools
         self._connections = connections = ToolConnections(settings, index.upstream.health)
         self._pages = RelayedPages(settings, index, pages, rules, defaults, connections=connections)
         self._files = RelayedFiles(
@@ -171,10 +175,15 @@ class Relay:
             return sorted(found)[:MAX_FILE_HOSTS]
 
         await self._own_pages.writes.finish_all()
+        # As in `dpip run -- sh -c 'uv sync && dpip prefetch'`, whose outer command has not ended.
+        await self._own_files.store_now()
         # With an older login than the tool's, the node would not take its pages for upstream's.
         await self._index.upstream.read_login_again()
         found = await self._defaults.describe(self._own_pages.upstream)
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
+        # Most commands need a certificate for just these hosts. This process has the library for
+        # that loaded, which would take a command 70 ms.
+        keep_certificate({origin(url)[1] for url in found["origins"]}, self._certificates)
         is_guarded = self._rules.has_any or self._index.is_composed
         return found | {
             "file_origins": origins,

@@ -47,7 +47,7 @@ class ToolRequest:
         """The URL, quoted as the tool has quoted it."""
         return self.page_url or self._target
 
-    @property
+    @cached_property
     def location(self) -> str:
         """The host and the unquoted path."""
         return str(self.http["path"].split("/", 2)[2])
@@ -77,7 +77,7 @@ class ToolRequest:
         """Whether the tool names a media type of index pages."""
         return self.accepts_json or "html" in self.accept
 
-    @property
+    @cached_property
     def wants_stored(self) -> bool:
         """Whether the tool forbids asking the host, as `dpip resolve --offline` does."""
         return freshness_of(self.http) is Freshness.STORED
@@ -88,12 +88,12 @@ class ToolRequest:
         hashes = re.findall("[0-9a-f]{64}", header(self.http, LOCKED_HASHES.encode()) or "")
         return LockedFiles(frozenset(hashes), self.context.are_hashes_public)
 
-    @property
+    @cached_property
     def authorization(self) -> str | None:
         """The login of the tool. It is meant for one host only."""
         return self._for_host(INDEX_AUTHORIZATION.encode())
 
-    @property
+    @cached_property
     def cookie(self) -> str | None:
         """The cookies of the tool, which the host has set."""
         return self._for_host(b"cookie")
@@ -113,7 +113,7 @@ class ToolRequest:
         """Whether the host may show the tool more than others."""
         return bool(self.authorization or self.context.connection.client_certificate)
 
-    @property
+    @cached_property
     def is_verified(self) -> bool:
         """False if the tool accepts any TLS certificate of the host."""
         return self.identity(self.url).is_verified

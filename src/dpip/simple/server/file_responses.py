@@ -150,11 +150,9 @@ class FileResponses:
 
     async def _without_download(self, request: Request, wanted: RequestedFile) -> Response | None:
         """Answer HEAD, or a request for a small range, from the host; None if that cannot be."""
-        if not isinstance(self._files, ReadsParts):
-            return None
         is_head = request.method == "HEAD"
         may_get_unverified_part = _is_for_part(request) and not wanted.needs_hash
-        if not (is_head or may_get_unverified_part):
+        if not (is_head or may_get_unverified_part) or not isinstance(self._files, ReadsParts):
             return None
         try:
             # From HEAD a tool learns whether it may use ranges, which only the host can say.

@@ -580,9 +580,17 @@ class Catalog:
             )
             if file is not None:
                 page_rows.write_download(connection, file, record, is_from_url=is_from_url)
-            listing = connection.execute(_LISTING, (key_prefix(record.sha256), OWN_INDEX))
-            for (name,) in listing.fetchall():
-                page_rows.note_change(connection, OWN_INDEX, name)
+            _note_change_of_archive(connection, record.sha256)
+
+        return self._writer.submit(write)
+
+    def set_cid(self, sha256: str, cid: str) -> Future[None]:
+        """Add the CID to the record of an archive, unless that has been removed."""
+
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute("UPDATE archives SET cid=? WHERE sha256=?", (cid, sha256))
+            # The news about a file has its CID.
+            _note_change_of_archive(connection, sha256)
 
         return self._writer.submit(write)
 
@@ -695,3 +703,8 @@ _PUT_METADATA = "REPLACE INTO metadata VALUES (?,?,?)"
 
 def _pair(file: FileRecord) -> tuple[str, str]:
     return file.key, file.filename
+
+
+def _note_change_of_archive(connection: sqlite3.Connection, sha256: str) -> None:
+    for (name,) in connection.execute(_LISTING, (key_prefix(sha256), OWN_INDEX)).fetchall():
+        page_rows.note_change(connection, OWN_INDEX, name)

@@ -5,16 +5,17 @@
 The store is by SHA-256, which such a URL does not give. So until the file has arrived, it goes by a
 key that is made of its path. That key includes the file's name: nobody gets a file under another.
 
-Each download from such a URL is hashed both ways. If the digest is right, a mark in the catalog
-leads from the key to the SHA-256. A mark is thus a computed fact, and nobody's claim. It says
-neither that the file is still stored, nor who may read it.
+Each download from such a URL is hashed both ways, a large one perhaps after the install. Then a
+mark in the catalog leads from the key to the SHA-256. A mark is thus a computed fact, and nobody's
+claim. It says neither that the file is still stored, nor who may read it.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from typing import NamedTuple
+from functools import lru_cache
+from typing import BinaryIO, NamedTuple
 from urllib.parse import unquote
 
 DIGEST_KEY = "blake2b-"
@@ -29,6 +30,7 @@ class DigestPath(NamedTuple):
     filename: str
 
     @classmethod
+    @lru_cache(256)
     def of(cls, url: str) -> DigestPath | None:
         """Return the digest and the name in a URL; None if it has another form."""
         found = _URL.fullmatch(url)
@@ -43,3 +45,11 @@ class DigestPath(NamedTuple):
 def new_blake2b() -> hashlib.blake2b:
     """Return an empty hash of the kind that such a URL has."""
     return hashlib.blake2b(digest_size=32)
+
+
+def blake2b_of(file: BinaryIO) -> str:
+    """Read a file to its end, and return its digest in hexadecimal. Raises OSError."""
+    hasher = new_blake2b()
+    while data := file.read(2**20):
+        hasher.update(data)
+    return hasher.hexdigest()

@@ -74,7 +74,7 @@ class FileRecord(NamedTuple):
         """The digest that its content must have besides any SHA-256, or an empty text.
 
         Without a page, the SHA-256 is only a caller's word, and a peer or a bucket may have such a
-        file. So the digest in the URL has to be right too.
+        file. So the digest in the URL has to be right too, unless that URL sends a large file.
         """
         path = self.digest_path
         return path.blake2b if path is not None and self.index_url in BY_URL else ""

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urljoin
 
@@ -43,6 +44,7 @@ def storable_url(url: str) -> str:
     return f"{location}?{hashlib.sha256(query.encode()).hexdigest()}" if mark else location
 
 
+@lru_cache(256)
 def url_digest(storable: str) -> str:
     """Return a hash of a `storable_url` that does not depend on how a tool quotes its path."""
     segments = [unquote(each) for each in location_of(storable).split("/")[1:]]

@@ -21,15 +21,13 @@ if TYPE_CHECKING:
     from koinode import RID, Cache, KoiNetNode, NodeInterface
     from koinode.network.address import Address
 
-CONTACT_TIMEOUT = 2.0
-"""Seconds for which the first search waits until a first contact has answered."""
-
 
 class PeerGraph:
     """A `Discovery` of the full nodes in the graph of a KOI node, which `node` returns.
 
     `networks` are the private networks in which peers may be called, and `dial` connects only to
-    allowed addresses. `is_trusted` returns whether the settings list a node.
+    allowed addresses. `is_trusted` returns whether the settings list a node. The first search
+    waits `contact_timeout` seconds for a first contact to answer.
     """
 
     def __init__(
@@ -38,12 +36,12 @@ class PeerGraph:
         networks: Sequence[str] = (),
         *,
         is_trusted: Callable[[KoiNetNode], bool] = lambda _: False,
-        has_contact: bool = False,
+        contact_timeout: float = 0.0,
     ) -> None:
         self._node = node
         self._networks = tuple(networks)
         self._is_trusted = is_trusted
-        self._expects_peers = has_contact
+        self._contact_timeout = contact_timeout
         self.dial = dialer(self)
 
     def own_url(self) -> str:
@@ -65,8 +63,8 @@ class PeerGraph:
 
     async def search(self) -> None:
         """Wait for the first contact, once. After that the KOI node learns of others by itself."""
-        expects_peers, self._expects_peers = self._expects_peers, False
-        for _ in range(int(CONTACT_TIMEOUT / 0.05) if expects_peers else 0):
+        seconds, self._contact_timeout = self._contact_timeout, 0.0
+        for _ in range(int(seconds / 0.05)):
             if self.locations():
                 return
             await asyncio.sleep(0.05)

@@ -370,6 +370,10 @@ class _PeerReader(BlobReader):
         self._follower = follower
         self._end = end
 
+    @property
+    def has_peers(self) -> bool:
+        return bool(self._network.table.known)
+
     async def read(self, sink: Sink, *, last_resort: bool) -> bool:
         if last_resort:
             # Upstream has failed, so it is worth greeting the silent peers again.
