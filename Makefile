@@ -100,7 +100,7 @@ test-processes: $(STAMP)
 	cd koinode && $(PYTEST) -m "process and not full"
 
 test-full: $(STAMP)
-	$(PYTEST) -m "full and not (alone or laptop or long or outside)"
+	$(PYTEST) -m "(full or laptop) and not (alone or long or outside)"
 	$(BIN)/python -m pytest -q -m "alone and not long"
 	cd koinode && $(PYTEST) -n auto -m full
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import time
 from typing import TYPE_CHECKING, TypeVar
 
@@ -20,7 +21,7 @@ def until(condition: Callable[[], T | None], seconds: float = PATIENCE) -> T:
     pauses = _pauses(seconds)
     while not (found := condition()):
         time.sleep(next(pauses))
-    return found
+    return _checked(found)
 
 
 async def until_async(condition: Callable[[], T | None], seconds: float = PATIENCE) -> T:
@@ -28,6 +29,11 @@ async def until_async(condition: Callable[[], T | None], seconds: float = PATIEN
     pauses = _pauses(seconds)
     while not (found := condition()):  # noqa: ASYNC110 - there is no event for it
         await asyncio.sleep(next(pauses))
+    return _checked(found)
+
+
+def _checked(found: T) -> T:
+    assert not inspect.iscoroutine(found), "a condition must not be `async`: it would always hold"
     return found
 
 

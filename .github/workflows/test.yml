@@ -55,3 +55,24 @@ jobs:
         run: python -m pytest -n auto -q -m process tests/base/system
         env:
           DPIP_DISPOSABLE_ACCOUNT: "1"
+
+  compare:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    # The scripts in .ci/peers install Debian's packages, and tests make namespaces and mounts.
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: tools
+          create-args: --channel conda-forge python=3.12 nodejs
+          init-shell: none
+      - name: Run the tests with processes, the attack tests and the parity scenarios
+        run: |
+          git config --global --add safe.directory "$PWD"
+          PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" .ci/run

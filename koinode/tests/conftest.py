@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import signal
+import sys
 
 from hypothesis import HealthCheck, settings
 from tests import loopback_only
@@ -14,4 +16,5 @@ settings.load_profile("load")
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-loopback_only.confine()
+if not loopback_only.confine() and "PYTEST_XDIST_WORKER" not in os.environ:
+    sys.stderr.write(f"note: {loopback_only.WITHOUT_NAMESPACE}\n")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import threading
-import time
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
 import pytest
 import uvicorn
 from fastapi import APIRouter, FastAPI
+from tests.nodes import until
 
 from koinode import Bundle, NodeInterface
 from koinode.components import HandlerContext
@@ -41,8 +41,6 @@ from koinode.types import HackMDNote, KoiNetNode
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
-
-SECONDS = 30.0
 
 
 class Config(NodeConfig):
@@ -92,13 +90,6 @@ def application(node: NodeInterface) -> FastAPI:
     return app
 
 
-def eventually(condition: Any) -> bool:
-    end = time.monotonic() + SECONDS
-    while not condition() and time.monotonic() < end:
-        time.sleep(0.02)
-    return bool(condition())
-
-
 def test_routes_with_models_sign_their_responses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,14 +115,13 @@ def test_routes_with_models_sign_their_responses(
     serving = threading.Thread(target=web.run, kwargs={"sockets": [listener]})
     serving.start()
     try:
-        approved = {"status": EdgeStatus.APPROVED}
-        for one, other in ((hub, node), (node, hub)):
-            assert eventually(
-                lambda a=one, b=other: (
-                    b.identity.rid in a.graph.get_neighbors("in", **approved)
-                    and b.identity.rid in a.graph.get_neighbors("out", **approved)
-                )
+        assert until(
+            lambda: all(
+                other.identity.rid in one.graph.get_neighbors(direction, status=EdgeStatus.APPROVED)
+                for one, other in ((hub, node), (node, hub))
+                for direction in ("in", "out")
             )
+        )
         note = Bundle.generate(HackMDNote("n"), {"title": "Plan"})
         node.processor.handle(bundle=note)
         node.processor.flush_kobj_queue()
@@ -141,7 +131,7 @@ def test_routes_with_models_sign_their_responses(
         hub.kobj_queue.push(
             bundle=Bundle.generate(stranger, NodeProfile(node_type=NodeType.PARTIAL))
         )
-        assert eventually(lambda: node.cache.exists(stranger))
+        assert until(lambda: node.cache.exists(stranger))
     finally:
         web.should_exit = True
         serving.join()

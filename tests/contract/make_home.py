@@ -19,6 +19,7 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import urljoin
 
+from tests.isolation import leave_the_network
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
 from tests.waiting import until
@@ -125,4 +126,5 @@ def main(number: int) -> None:
 
 
 if __name__ == "__main__":
+    leave_the_network()
     main(int(sys.argv[1]))

@@ -78,8 +78,11 @@ class NodeThread:
         The error of a round is raised here, and not logged.
         """
         self.wait_until_idle()
-        for name in names or list(self._supervisor.held):
+        held = self._supervisor.held
+        for name in names or list(held):
+            assert name in held, f"the periodic tasks of this node are: {', '.join(held)}"
             self._call(self._supervisor.run_once(name))
+        self._wait_for_catalog()
 
     def schedule_tasks(self, *names: str) -> None:
         """Let these periodic tasks run at their intervals from now on."""
@@ -97,6 +100,12 @@ class NodeThread:
                 await asyncio.wait(self._busy)
 
         self._call(idle())
+        self._wait_for_catalog()
+
+    def _wait_for_catalog(self) -> None:
+        # Some work only queues its write. Writes are done in order, so this one waits for them. It
+        # fails in a test of a full disk.
+        self.node.stored.catalog.write(lambda _: None).exception()
 
     def stop(self) -> None:
         """Stop the node as a signal would, unless it has stopped already."""

@@ -46,8 +46,6 @@ def test_periodic_tasks_run_when_the_test_says_so(tmp_path: Path) -> None:
         running.run_tasks("usage records")
         assert not running.node.stored.catalog.get_mark(TRAFFIC_MARK)
         running.run_tasks()
-        # The task only queues its write. Writes are done in order, so this one waits for it.
-        running.node.stored.catalog.write(lambda _: None).result()
         first = running.node.stored.catalog.get_mark(TRAFFIC_MARK)
         assert first
 

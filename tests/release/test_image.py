@@ -58,7 +58,7 @@ def test_the_image_serves_packages(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert run(*inside, "id", "-u") == "10001"
     health_check = config["Healthcheck"]["Test"][1:]
     with FixtureIndex() as index:
-        index.add("demo", wheel("demo", "1.0"))
+        index.add("six", wheel("six", "1.0"))
         settings = ["DPIP_HOST=127.0.0.1", "DPIP_PORT=0", f"DPIP_INDEX_URL={index.url}"]
         command = [*inside, "env", *settings, *config["Entrypoint"], *config["Cmd"]]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as node:
@@ -76,10 +76,10 @@ def test_the_image_serves_packages(tmp_path: Path, monkeypatch: pytest.MonkeyPat
                     f"{url}/simple/",
                     "-d",
                     tmp_path,
-                    "demo",
+                    "six",
                 )
             finally:
                 run(*inside, "dpip", "node", "stop")
     assert node.returncode == 0
-    assert (tmp_path / "demo-1.0-py3-none-any.whl").exists()
+    assert (tmp_path / "six-1.0-py3-none-any.whl").exists()
     assert subprocess.run(health_check, check=False).returncode != 0

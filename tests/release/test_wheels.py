@@ -84,19 +84,19 @@ def check_that_it_works(*dpip: str | Path) -> None:
     assert run(*dpip, "--version") == f"dpip {__version__}"
     venv.create(".venv", symlinks=True)
     with FixtureIndex() as index:
-        index.add("demo", wheel("demo", "1.0"))
+        index.add("six", wheel("six", "1.0"))
         # A default index of the release need not be reachable from here.
         url = run(
             *dpip, "node", "start", PIP_INDEX_URL=index.url, DPIP_FOLLOWED_INDEXES=""
         ).split()[-1]
         try:
-            run(*dpip, "install", "demo", PIP_INDEX_URL=index.url)
+            run(*dpip, "install", "six", PIP_INDEX_URL=index.url)
             with OPENER.open(url, timeout=60) as response:
                 assert b"<title>" in response.read()
         finally:
             run(*dpip, "node", "stop")
-    assert [path.parts[0] for path in Path().rglob("demo-1.0.dist-info")] == [".venv"]
-    assert list(Path("dpip-home").rglob("demo-1.0-*.whl"))
+    assert [path.parts[0] for path in Path().rglob("six-1.0.dist-info")] == [".venv"]
+    assert list(Path("dpip-home").rglob("six-1.0-*.whl"))
 
 
 def test_an_index_would_accept_the_metadata() -> None:
