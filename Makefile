@@ -120,11 +120,13 @@ test-without-proc: $(STAMP)
 # Without the tests with two nodes.
 test-windows-short: $(STAMP)
 	.ci/peers/windows $(TOOLS)
-	$(WINE_PYTEST) -n 2 -m "" tests/base/system -k "not (peer or team)"
+	$(WINE_PYTEST) -n 2 -m "not alone" tests/base/system -k "not (peer or team)"
+	$(WINE_PYTEST) -n 0 -m alone tests/base/system
 
 test-windows: $(STAMP)
 	.ci/peers/windows $(TOOLS)
-	$(WINE_PYTEST) -n 2 -m process tests/base/system
+	$(WINE_PYTEST) -n 2 -m "process and not alone" tests/base/system
+	$(WINE_PYTEST) -n 0 -m alone tests/base/system
 	$(WINE_PYTEST) -n auto
 
 # koinode as its users get it: installed into an empty environment, and tested without dpip or src/.

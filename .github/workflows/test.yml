@@ -52,7 +52,9 @@ jobs:
         working-directory: koinode
         run: python -m pytest -n auto -q -m "not full"
       - name: Test each feature with real processes
-        run: python -m pytest -n auto -q -m process tests/base/system
+        run: |
+          python -m pytest -n auto -q -m "process and not alone" tests/base/system
+          python -m pytest -q -m alone tests/base/system
         env:
           DPIP_DISPOSABLE_ACCOUNT: "1"
 

@@ -35,6 +35,7 @@ changes_account = pytest.mark.skipif(
     not os.environ.get("DPIP_DISPOSABLE_ACCOUNT"),
     reason="changes the settings of the user's account; DPIP_DISPOSABLE_ACCOUNT=1 allows that",
 )
+"""Such a test also needs the mark `alone`: the tools of other tests would read these settings."""
 on_windows = pytest.mark.skipif(sys.platform != "win32", reason="only Windows has a registry")
 BACKEND = b"""
 import pathlib, time
@@ -218,6 +219,7 @@ def test_rules_reach_an_index_that_only_pip_knows(laptop: Laptop, tmp_path: Path
 
 
 @changes_account
+@pytest.mark.alone
 def test_after_setup_plain_pip_and_uv_use_the_node(laptop: Laptop, index: PublicIndex) -> None:
     uv = programs.require("uv")
     del laptop.environ["PIP_CONFIG_FILE"], laptop.environ["DPIP_PORT"]
@@ -232,6 +234,7 @@ def test_after_setup_plain_pip_and_uv_use_the_node(laptop: Laptop, index: Public
 
 
 @changes_account
+@pytest.mark.alone
 @on_windows
 def test_the_node_starts_at_login(laptop: Laptop) -> None:
     def registered() -> dict[str, str]:
