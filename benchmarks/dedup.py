@@ -14,10 +14,12 @@ from __future__ import annotations
 import argparse
 import hashlib
 import shutil
+import sqlite3
 import statistics
 import sys
 import tempfile
 import time
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -29,7 +31,7 @@ from dpip.ipfs.disk import frames, size_limit
 from dpip.ipfs.disk.archives import Archive, Archives
 from dpip.ipfs.disk.compaction import compact
 from dpip.ipfs.disk.garbage import collect
-from dpip.ipfs.disk.store import DiskBlockstore, group_blocks
+from dpip.ipfs.disk.store import INDEX, DiskBlockstore, group_blocks
 from dpip.ipfs.recipes import recipe
 from dpip.ipfs.recipes.encoders import Search
 from dpip.ipfs.unixfs.chunkers import Splitter, chunker
@@ -90,8 +92,8 @@ def measure(project: str, releases: list[Release], folder: Path) -> Measured:
     result.whole = size_limit.trim(archives, 0).refused
     collect(archives, grace=0)  # an import that is given up leaves blocks
     compact(store, dead=size_limit.DEAD)
-    for statement in ("VACUUM", "PRAGMA wal_checkpoint(TRUNCATE)"):  # deleted rows do not count
-        store.index.read(statement).fetchall()
+    with closing(sqlite3.connect(store.folder / INDEX)) as db:  # deleted rows do not count
+        db.executescript("VACUUM; PRAGMA wal_checkpoint(TRUNCATE)")
     result.stored = sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
     result.whole = sum(archive.recipe is None for _, archive in found)
     for release, archive in found:

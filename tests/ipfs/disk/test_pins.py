@@ -23,7 +23,7 @@ def test_pins_are_removed_by_name_through_the_index(tmp_path: Path) -> None:
     pins.clear("never")
     expected = {ContentPin(ONE, "archive"), ContentPin(TWO, "archive"), ContentPin(TWO, "index")}
     assert set(pins) == expected
-    plan = store.index.read(f"EXPLAIN QUERY PLAN {_DROP_NAMED}", "index").fetchall()
+    plan = store.index.read(f"EXPLAIN QUERY PLAN {_DROP_NAMED}", "index")
     assert "named_pins" in str(plan)
     store.close()
     store = reindex(tmp_path, time.time)

@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -82,3 +84,23 @@ def test_wrong_data_is_detected_when_read(disk: DiskBlockstore) -> None:
     disk.put([lie])
     with pytest.raises(ContentMismatch, match="damaged on disk"):
         disk.get(lie.cid)
+
+
+def test_closing_lets_a_query_of_another_thread_end(disk: DiskBlockstore) -> None:
+    """The threads of a failed rebuild may still read. Closing their connection was a crash."""
+    begun, closed = threading.Event(), threading.Event()
+
+    def pause() -> bool:
+        begun.set()
+        return closed.wait(30)
+
+    (connection,) = disk.index._readers._idle
+    connection.create_function("pause", 0, pause)
+    with ThreadPoolExecutor(1) as threads:
+        reading = threads.submit(disk.index.read, "SELECT pause()")
+        assert begun.wait(30)
+        disk.close()
+        closed.set()
+        assert reading.result() == [(1,)]
+    with pytest.raises(IpfsError, match="closed"):
+        disk.has(CID.of(b"one"))

@@ -118,7 +118,7 @@ def test_existing_blocks_are_not_moved_by_recovery(disk: DiskBlockstore) -> None
     assert compact(disk, dead=0.0).packs == 1
     assert disk.get(cids[0]) == b"kept" * 40
     assert disk.get(other[0]) == b"other" * 30
-    (counted,) = disk.index.read("SELECT SUM(live) FROM frames").fetchone()
+    (counted,) = disk.index.read_one("SELECT SUM(live) FROM frames")
     assert counted == 2
 
 

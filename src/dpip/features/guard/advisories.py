@@ -11,9 +11,9 @@ import msgspec
 
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
+from dpip.base.system.read_pool import ReadPool
 from dpip.features.guard.osv import decode_advisory
 from dpip.home import Home
-from dpip.store.catalog.read_pool import ReadPool
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -106,7 +106,7 @@ class Archives:
 
     def newest(self) -> int:
         """Return a number that increases with each added archive."""
-        return int(self.store.index.read("SELECT ifnull(max(id), 0) FROM archives").fetchone()[0])
+        return int(self.store.index.read_one("SELECT ifnull(max(id), 0) FROM archives")[0])
 
     def listing(self) -> Iterator[Archive]:
         """Yield all archives, oldest first."""
@@ -114,7 +114,7 @@ class Archives:
         last = 0
         while rows := self.store.index.read(
             f"SELECT {FIELDS} FROM archives WHERE id > ? ORDER BY id LIMIT 500", last
-        ).fetchall():
+        ):
             yield from map(_archive, rows)
             last = rows[-1][0]
 
@@ -277,9 +277,9 @@ class Archives:
         return found
 
     def _one(self, column: str, value: bytes | str) -> Archive | None:
-        row = self.store.index.read(
+        row = self.store.index.read_one(
             f"SELECT {FIELDS} FROM archives WHERE {column} = ? ORDER BY id DESC LIMIT 1", value
-        ).fetchone()
+        )
         return None if row is None else _archive(row)
 
     @contextmanager

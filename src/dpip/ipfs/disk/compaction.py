@@ -83,7 +83,7 @@ def _packs(store: DiskBlockstore) -> list[tuple[int, int, float]]:
         "SELECT packs.id, packs.size,"
         " COALESCE(SUM(length * (wanted + 1.0) / (plain + 1.0)), 0.0)"
         " FROM packs LEFT JOIN frames ON frames.pack = packs.id GROUP BY packs.id ORDER BY 3"
-    ).fetchall()
+    )
 
 
 @dataclass(frozen=True, slots=True)

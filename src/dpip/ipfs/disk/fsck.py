@@ -95,10 +95,10 @@ def _frames(
     store: DiskBlockstore, progress: Callable[[int, int], object], *, repair: bool
 ) -> Iterator[FileFinding]:
     last = done = 0
-    (total,) = store.index.read("SELECT coalesce(sum(length), 0) FROM frames").fetchone()
+    (total,) = store.index.read_one("SELECT coalesce(sum(length), 0) FROM frames")
     while rows := store.index.read(
         "SELECT id, pack, at, length FROM frames WHERE id > ? ORDER BY id LIMIT 200", last
-    ).fetchall():
+    ):
         for number, pack, at, length in rows:
             yield from _frame(store, number, (pack, at, length), repair=repair)
             last, done = number, done + length
@@ -120,7 +120,7 @@ def _frame(
         damaged = str(error)
     if damaged and _moved(store, number, place):
         return
-    rows = store.index.read("SELECT hash, size FROM blocks WHERE frame = ?", number).fetchall()
+    rows = store.index.read("SELECT hash, size FROM blocks WHERE frame = ?", number)
     bad = [multihash for multihash, size in rows if found.get(multihash) != size]
     if not bad:
         return
@@ -134,7 +134,7 @@ def _frame(
 
 def _moved(store: DiskBlockstore, number: int, place: tuple[int, int, int]) -> bool:
     """Return whether compaction moved the frame during the check."""
-    now = store.index.read("SELECT pack, at, length FROM frames WHERE id = ?", number).fetchone()
+    now = store.index.read_one("SELECT pack, at, length FROM frames WHERE id = ?", number)
     return bool(now != place)
 
 

@@ -102,7 +102,7 @@ def collect(
             remove_unpinned(archives, archive, marks, forget)
     # Many short transactions, because all other writers wait while one is open.
     last: bytes | None = b""
-    (total,) = store.index.read("SELECT count(*) FROM blocks").fetchone()
+    (total,) = store.index.read_one("SELECT count(*) FROM blocks")
     while last is not None:
         progress(total, min(total, result.kept + result.young + result.blocks), "blocks")
         with store.index.write() as db:
@@ -212,7 +212,7 @@ class ReachableBlocks:
         added = count_added_pins(index)
         if added == self._added_pins:
             return
-        pins = index.read("SELECT cid, name FROM pins").fetchall()
+        pins = index.read("SELECT cid, name FROM pins")
         for done, (raw, name) in enumerate(pins):
             progress(len(pins), done, "pins")
             if name.startswith(PARTIAL):
@@ -273,10 +273,10 @@ class ReachableBlocks:
             " UNION SELECT root FROM archives WHERE recipe = ?",
             raw,
             raw,
-        ).fetchall()
+        )
         return [CID(one) for (one,) in rows if one is not None]
 
 
 def count_added_pins(index: BlockIndex) -> int:
     """Return how many pins have ever been added."""
-    return int(index.read("SELECT changes FROM pinned").fetchone()[0])
+    return int(index.read_one("SELECT changes FROM pinned")[0])

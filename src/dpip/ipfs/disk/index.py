@@ -11,7 +11,7 @@ import errno
 import os
 import sqlite3
 import threading
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.system.databases import (
@@ -22,6 +22,7 @@ from dpip.base.system.databases import (
     connect,
     is_full,
 )
+from dpip.base.system.read_pool import ReadPool
 
 from ..errors import Damaged, NewerFormat, OlderFormat, Unavailable, Unwritable
 
@@ -85,21 +86,16 @@ FORMAT = DatabaseFormat(VERSION, lambda: SCHEMA)
 
 
 class BlockIndex:
-    """Connections to an index file: one per reading thread and one for writing."""
+    """Connections to an index file: a pool for reading, and one for writing."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._reading = threading.local()
         self._writing = threading.RLock()
-        self._open: list[sqlite3.Connection] = []
-        try:
-            with store_errors(path):
-                self._writer = connect(path, FORMAT)
-                self._open.append(self._writer)
-                self._file = path.stat()
-        except BaseException:
-            self.close()
-            raise
+        with store_errors(path), ExitStack() as unfinished:
+            self._writer = unfinished.enter_context(closing(connect(path, FORMAT)))
+            self._file = path.stat()
+            self._readers = ReadPool(path, BUSY_SECONDS)
+            unfinished.pop_all()
 
     def is_deleted(self) -> bool:
         """Return whether the file that was opened is no longer at its path."""
@@ -108,20 +104,14 @@ class BlockIndex:
         except FileNotFoundError:
             return True
 
-    def _connect(self) -> sqlite3.Connection:
-        db = sqlite3.connect(
-            self._path, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False
-        )
-        self._open.append(db)
-        return db
-
-    def read(self, statement: str, *values: Any) -> sqlite3.Cursor:
-        """Run a query outside any transaction."""
-        db = getattr(self._reading, "db", None)
+    def read(self, query: str, *values: Any) -> list[Any]:
+        """Return the rows of a query, which runs outside any transaction."""
         with store_errors(self._path):
-            if db is None:
-                db = self._reading.db = self._connect()
-            return db.execute(statement, values)
+            return self._readers.all(query, values)
+
+    def read_one(self, query: str, *values: Any) -> Any:
+        """Return the row of a query that has at most one, or None."""
+        return next(iter(self.read(query, *values)), None)
 
     @contextmanager
     def write(self, *, sync: bool = True) -> Iterator[sqlite3.Connection]:
@@ -153,9 +143,13 @@ class BlockIndex:
             db.execute("UPDATE pinned SET changes = ?", (count,))
 
     def close(self) -> None:
-        """Close every connection."""
-        for db in self._open:
-            db.close()
+        """Close every connection. Other threads may finish their query or transaction.
+
+        That is needed after an import or a rebuild has failed: its threads are not waited for.
+        """
+        self._readers.close()
+        with self._writing:
+            self._writer.close()
 
 
 @contextmanager

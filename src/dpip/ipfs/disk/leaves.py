@@ -97,7 +97,7 @@ class ArchiveBlockstore:
             "SELECT archives.sha256, leaves.at, leaves.size FROM leaves JOIN archives"
             " ON archives.id = leaves.archive WHERE leaves.hash = ? ORDER BY archives.id",
             leaf_key(cid),
-        ).fetchall()
+        )
         return [(sha256.hex(), at, size) for sha256, at, size in rows]
 
 

@@ -68,13 +68,13 @@ class Pins:
     def named(self, name: str) -> list[CID]:
         """Return the roots that are pinned under a name, which is not that of automatic pins."""
         query = "SELECT cid FROM pins WHERE name = ? AND name <> 'archive' ORDER BY cid"
-        return [CID(raw) for (raw,) in self._index.read(query, name).fetchall()]
+        return [CID(raw) for (raw,) in self._index.read(query, name)]
 
     def names_of(self, cid: CID) -> set[str]:
         """Return the names under which a root is pinned."""
-        rows = self._index.read("SELECT name FROM pins WHERE cid = ?", cid.raw).fetchall()
+        rows = self._index.read("SELECT name FROM pins WHERE cid = ?", cid.raw)
         return {name for (name,) in rows}
 
     def __iter__(self) -> Iterator[ContentPin]:
-        rows = self._index.read("SELECT cid, name FROM pins ORDER BY name, cid").fetchall()
+        rows = self._index.read("SELECT cid, name FROM pins ORDER BY name, cid")
         return (ContentPin(CID(raw), name) for raw, name in rows)

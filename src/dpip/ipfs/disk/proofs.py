@@ -32,7 +32,7 @@ class Proved(MutableMapping[bytes, str]):
     def __getitem__(self, key: bytes) -> str:
         if key in self._new:
             return self._new[key]
-        row = self._index.read("SELECT encoder FROM proved WHERE key = ?", key).fetchone()
+        row = self._index.read_one("SELECT encoder FROM proved WHERE key = ?", key)
         if row is None:
             raise KeyError(key)
         return str(row[0])
@@ -63,9 +63,9 @@ def can_rebuild(store: DiskBlockstore, sha256: str, recipe: CID) -> bool:
     """
     try:
         wanted = _fingerprint(exporter.read_about(store.get, recipe).encoders)
-        known = store.index.read(
+        known = store.index.read_one(
             "SELECT proof FROM archives WHERE sha256 = ?", bytes.fromhex(sha256)
-        ).fetchone()
+        )
         if known is not None and known[0] == wanted:
             return True
         made = exporter.rebuild(store.get, recipe, lambda _: None)

@@ -31,7 +31,7 @@ def has_unrecorded_frames(index: BlockIndex, packs: Packs) -> bool:
 
     This may be a write in progress.
     """
-    row = index.read("SELECT id, size FROM packs ORDER BY id DESC LIMIT 1").fetchone()
+    row = index.read_one("SELECT id, size FROM packs ORDER BY id DESC LIMIT 1")
     return row is not None and packs.size(row[0]) > row[1]
 
 

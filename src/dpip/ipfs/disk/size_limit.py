@@ -122,7 +122,7 @@ class LimitResult:
 
 def store_size(archives: Archives) -> int:
     """Return the size of blocks and complete archives on disk, in bytes."""
-    (packs,) = archives.store.index.read("SELECT COALESCE(SUM(size), 0) FROM packs").fetchone()
+    (packs,) = archives.store.index.read_one("SELECT COALESCE(SUM(size), 0) FROM packs")
     return int(packs) + sum(file.size for file in archives.files)
 
 
@@ -249,11 +249,11 @@ def _size_in_packs(store: DiskBlockstore, hashes: Iterable[bytes]) -> float:
     # integers, and one by zero for a frame that has only the empty block.
     for at in range(0, len(wanted), 500):
         some = wanted[at : at + 500]
-        (part,) = store.index.read(
+        (part,) = store.index.read_one(
             "SELECT COALESCE(SUM(length * (size + 1.0) / (plain + 1.0)), 0.0)"
             " FROM blocks JOIN frames ON frames.id = frame"
             f" WHERE hash IN ({','.join('?' * len(some))})",
             *some,
-        ).fetchone()
+        )
         total += part
     return total

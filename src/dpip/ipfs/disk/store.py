@@ -123,9 +123,9 @@ class DiskBlockstore:
         with self.index.write():
             # SQLite keeps this row once there has been a pack, even after all were deleted. That
             # tells a store that was emptied by garbage collection from one that has lost its index.
-            (count,) = self.index.read(
+            (count,) = self.index.read_one(
                 "SELECT COUNT(*) FROM sqlite_sequence WHERE name = 'packs'"
-            ).fetchone()
+            )
             is_lost = count == 0 and next(self.journal.read(), None) is not None
         if is_lost:
             self.close()
@@ -135,11 +135,11 @@ class DiskBlockstore:
         """Return a value that changes when blocks are added, or pins or archives change."""
         with self.index.write():
             # A writer adds to the journal before it commits.
-            return self.journal.size(), self.index.read("SELECT max(id) FROM frames").fetchone()
+            return self.journal.size(), self.index.read_one("SELECT max(id) FROM frames")
 
     def stray_packs(self) -> set[int]:
         """Return the numbers of pack files that are not in the index."""
-        known = {pack for (pack,) in self.index.read("SELECT id FROM packs").fetchall()}
+        known = {pack for (pack,) in self.index.read("SELECT id FROM packs")}
         return set(self.packs.on_disk()) - known
 
     def drop_strays(self) -> None:
@@ -173,7 +173,7 @@ class DiskBlockstore:
 
     def has(self, cid: CID) -> bool:
         """Return whether the store has the block."""
-        row = self.index.read("SELECT 1 FROM blocks WHERE hash = ?", cid.multihash).fetchone()
+        row = self.index.read_one("SELECT 1 FROM blocks WHERE hash = ?", cid.multihash)
         return row is not None
 
     def size(self, cid: CID) -> int:
@@ -198,7 +198,7 @@ class DiskBlockstore:
         last, step = b"", 1000
         while rows := self.index.read(
             "SELECT hash FROM blocks WHERE hash > ? ORDER BY hash LIMIT ?", last, step
-        ).fetchall():
+        ):
             yield from (row[0] for row in rows)
             last = rows[-1][0]
 
@@ -230,7 +230,7 @@ class DiskBlockstore:
             some = [cid.multihash for cid in cids[at : at + 500]]
             marks = ",".join("?" * len(some))
             rows = self.index.read(f"SELECT hash, size FROM blocks WHERE hash IN ({marks})", *some)
-            found.update(rows.fetchall())
+            found.update(rows)
         try:
             return [found[cid.multihash] for cid in cids]
         except KeyError:
@@ -238,17 +238,17 @@ class DiskBlockstore:
 
     def _find(self, cid: CID) -> tuple[int, int, int]:
         """Return the frame of a block, its offset there, and its size."""
-        row: tuple[int, int, int] | None = self.index.read(
+        row: tuple[int, int, int] | None = self.index.read_one(
             "SELECT frame, start, size FROM blocks WHERE hash = ?", cid.multihash
-        ).fetchone()
+        )
         if row is None:
             raise NotFound(f"no block {cid}")
         return row
 
     def _frame(self, frame: int) -> tuple[int, int, int, int, int, int]:
-        row: tuple[int, int, int, int, int, int] | None = self.index.read(
+        row: tuple[int, int, int, int, int, int] | None = self.index.read_one(
             "SELECT pack, at, length, data_at, plain, zstd FROM frames WHERE id = ?", frame
-        ).fetchone()
+        )
         if row is None:
             # Compaction has replaced it since the lookup. For `get` that is like a deleted pack.
             raise FileNotFoundError(f"frame {frame}")

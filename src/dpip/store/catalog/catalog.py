@@ -21,6 +21,7 @@ import sqlite3
 import zlib
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.system.read_pool import ReadPool
 from dpip.simple.codecs import render
 from dpip.simple.model import Project
 from dpip.simple.routing import DEFAULT_SOURCE, project_of, uploads_of
@@ -55,7 +56,6 @@ from dpip.store.catalog.page_values import (
     offered,
     project_in,
 )
-from dpip.store.catalog.read_pool import ReadPool
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import Reason, RemovalReasons, Tombstone, is_for
 from dpip.store.catalog.writer import Writer

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dpip.store.catalog.read_pool import ReadPool
+from dpip.base.system.read_pool import ReadPool
 
 if TYPE_CHECKING:
     from pathlib import Path
