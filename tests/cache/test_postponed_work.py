@@ -70,7 +70,7 @@ def test_a_command_gets_a_file_before_it_is_stored(mirror: Mirror, ending: str) 
         assert await receive(files_for(mirror, record, Waiter.COMMAND)) == DATA
         assert mirror.archives.find(SHA256) is None
         if ending == "command ends":
-            await mirror.downloader.store_now()
+            assert await mirror.downloader.end_command([NAME]) == {}
         elif ending == "node stops":
             await mirror.downloader.close()
         else:
@@ -112,7 +112,7 @@ def test_a_command_gets_all_of_a_file_that_cannot_be_stored(
     async def story() -> None:
         opened = await files_for(mirror, locked(mirror), Waiter.COMMAND).open(SHA256, NAME)
         assert isinstance(opened, ArrivingFile)
-        await mirror.downloader.store_now()
+        assert "no space left" in (await mirror.downloader.end_command([NAME]))[NAME]
         assert b"".join([chunk async for chunk in opened.chunks]) == DATA
 
     asyncio.run(story())

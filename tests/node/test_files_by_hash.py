@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import hashlib
 import http.client
+import os
 from pathlib import Path
+from unittest import mock
 
 import pytest
+from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.node.test_relay import FILE, FORGED, LAMP, PAGE, World, world
 from tests.parity.indexes import Index
 from tests.parity.network import COMPANY, STORE, Certificates, Network
+from tests.programs import require
+from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
@@ -71,7 +77,31 @@ def test_a_hash_is_no_permission(world: World, blocked: str) -> None:
         assert command.get(COMPANY, FILE).status == 403
 
 
-def test_a_locked_file_is_stored_when_its_command_has_ended(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_disk_full", [False, True])
+def test_dpip_run_waits_until_its_files_are_stored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_disk_full: bool
+) -> None:
+    lamp = wheel("lamp", "1.0")
+    never = expiring(quiet_downloads=3600, postponed_file=3600)
+    with FixtureIndex() as index:
+        index.add("lamp", lamp)
+        installers.lock("uv", index.url, tmp_path / "project", "lamp")
+        monkeypatch.chdir(tmp_path / "project")
+        monkeypatch.setenv("DPIP_INDEX_URL", "http://127.0.0.1:9/simple/")
+        with node(Path(os.environ["DPIP_HOME"]), **never) as running:
+            stored = running.node.stored
+            if is_disk_full:
+                full = mock.Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+                monkeypatch.setattr(stored.contents.files, "put", full)
+            done = dpip(
+                "run", "--", str(require("uv")), "sync", "--frozen", "--no-cache", "--reinstall"
+            )
+            assert done.returncode == 0, done.stderr
+            assert stored.catalog.is_stored(lamp.sha256) != is_disk_full
+            assert ("dpip: not cached: storing a file failed" in done.stderr) == is_disk_full
+
+
+def test_a_locked_file_is_served_before_it_is_stored(tmp_path: Path) -> None:
     never = expiring(quiet_downloads=3600, postponed_file=3600)
     with (
         Network(Certificates(tmp_path)).running() as network,

@@ -100,10 +100,9 @@ class World:
         )
         with in_threads(proxy):
             yield Command(proxy, context)
-        # As at the end of `dpip run`, which thereby waits until its files are stored. The test
-        # may have killed the node.
+        # As at the end of `dpip run`. The test may have killed the node.
         with contextlib.suppress(NotRunning):
-            control.admin(self.node.home).get("warnings", since=time.time())
+            control.admin(self.node.home).post("end_command", filenames=[])
 
 
 @pytest.fixture

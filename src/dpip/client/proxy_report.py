@@ -27,6 +27,8 @@ class ProxyReport:
         """Hosts that git has reached. The node keeps no repositories."""
         self.archives: set[str] = set()
         """Names of the wheels and source archives that the node has sent."""
+        self.not_stored: set[str] = set()
+        """Errors with which the node has failed to store some of these, after sending them."""
         self.withheld: set[str] = set()
         """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
         self.followed: set[str] = set()
@@ -68,6 +70,8 @@ class ProxyReport:
             found.append(f"not cached: responses from {_named(hosts)}")
             if self.has_rules and self.unseen:
                 found[-1] += f"; your rules do not apply to {_named(self.unseen)}"
+        if self.not_stored:
+            found.append(f"not cached: storing a file failed: {_named({min(self.not_stored)})}")
         if self.repositories:
             found.append(f"not cached: git repositories at {_named(self.repositories)}")
         if self.followed:

@@ -150,6 +150,7 @@ class NodeApplication:
             "stop": stop,
             "reload": self._reload,
             "catch_up": self.shared_home.catch_up,
+            "end_command": core.downloader.end_command,
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),
             **extensions.changes,

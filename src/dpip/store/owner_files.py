@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 def _exists(path: str) -> bool:
-    """Like `Path.exists`, which takes five times as long. A file request asks several times."""
+    """Like `Path.exists`, without making a `Path`. A file request asks several times."""
     try:
         os.stat(path)  # noqa: PTH116
     except (FileNotFoundError, NotADirectoryError):

@@ -25,6 +25,7 @@ from dpip.cli.commands.pip import environment_through_node
 from dpip.cli.main import main
 from dpip.client import control
 from dpip.client.ipc.relay_protocol import RELAY
+from dpip.client.proxy_report import ProxyReport
 from dpip.features.published.comparison import IndexComparison
 from dpip.simple.model import File
 
@@ -302,7 +303,10 @@ def test_closed_index_keeps_tools_from_running_without_a_node(
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
     monkeypatch.setenv("DPIP_FOLLOWED_INDEXES", f"only:{DOMAIN}")
     command = ["pip", "install", "--proxy=http://127.0.0.1:9"]
-    with pytest.raises(UsageError, match="bypasses"), environment_through_node(command, ""):
+    with (
+        pytest.raises(UsageError, match="bypasses"),
+        environment_through_node(command, "", {}, ProxyReport()),
+    ):
         pass
 
 

@@ -11,8 +11,8 @@ the tool does not need is put off (`Waiter`):
     verified ── downloads pause ──> stored ── downloads have ended ──> CID and BLAKE2b
 
 Only the tools of a command get a file before it is stored, because only a command can wait for
-that at its end, when it asks for its warnings (`store_now`). By then it is mostly done, because the
-tool has been installing. A command that starts meanwhile waits for it too.
+that at its end (`end_command`). By then it is mostly done, because the tool has been installing. A
+command that starts meanwhile waits for it too.
 """
 
 from __future__ import annotations
@@ -141,6 +141,8 @@ class Downloader:
         self._running: dict[str, PartialDownload] = {}
         """By `_download_id`."""
         self._for_commands: set[PartialDownload] = set()
+        self._not_stored: LRUCache[str, str] = LRUCache(MAX_INVALID_FILES)
+        """Why storing has failed after a command had the file, by file name."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._following_up: set[asyncio.Task[None]] = set()
         self._until_received = Postponement(timeouts.quiet_downloads)
@@ -235,6 +237,11 @@ class Downloader:
                     with contextlib.suppress(DpipError):
                         await download.wait_finished()
 
+    async def end_command(self, filenames: list[str]) -> dict[str, str]:
+        """Store the files that a command has got; return the error for each one that failed."""
+        await self.store_now()
+        return {name: self._not_stored.pop(name) for name in filenames if name in self._not_stored}
+
     async def close(self) -> None:
         """Cancel all downloads and end their threads; the partial files stay, to be resumed."""
         await self.store_now()
@@ -249,6 +256,7 @@ class Downloader:
 
     async def _run(self, request: FileRequest, download: PartialDownload) -> None:
         record = request.record
+        self._not_stored.pop(record.filename, None)
         try:
             with self._until_none_runs.busy(), self._until_quiet.busy():
                 download.finish(await self._download(request, download))
@@ -259,6 +267,9 @@ class Downloader:
             extra = {"cause": f"fetching {record.filename}: {error.slug}"}
             extra["fault"] = error.context.get("fault", "")
             log.warning("fetching %s failed: %s", record.filename, error.message, extra=extra)
+            if download.is_released:
+                # The tool has succeeded, so only its command can tell the user.
+                self._not_stored[record.filename] = error.message
             download.finish(error)
         except asyncio.CancelledError:
             # The node is stopping. Clients get an error after which installers try again.

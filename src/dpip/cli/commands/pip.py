@@ -268,8 +268,8 @@ def _has_rules(loaded: Settings) -> bool:
 def environment_through_node(
     command: Sequence[str],
     fallback: str,
-    variables: Mapping[str, str] | None = None,
-    report: ProxyReport | None = None,
+    variables: Mapping[str, str],
+    report: ProxyReport,
 ) -> Iterator[Mapping[str, str] | None]:
     """Yield the environment with more `variables`, in which tools use the node.
 
@@ -287,7 +287,7 @@ def environment_through_node(
     from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
 
     loaded = settings.load(for_node=True)
-    own = as_activated(command[0], {**os.environ, **(variables or {})})
+    own = as_activated(command[0], {**os.environ, **variables})
     try:
         connections = tool_settings(command, Path.cwd(), own)
         _check_bypasses(command, own, connections, loaded)
@@ -305,9 +305,8 @@ def environment_through_node(
     # Now that the node runs, its answer counts. `_has_rules` reads the home, for when none does.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     upstream = plan["urls"][0]
-    if report is not None:
-        # A node of an older version does not say.
-        report.has_snapshots = plan.get("has_snapshots", False)
+    # A node of an older version does not say.
+    report.has_snapshots = plan.get("has_snapshots", False)
     has_own_tls = has_own_certificates(command, own)
     known = _indexes_of_node(url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]
@@ -329,6 +328,8 @@ def environment_through_node(
     with contextlib.ExitStack() as stack:
         for step in command_table.steps_around_tool():
             stack.enter_context(step(run))
+        # This runs after the proxy has ended, when the report is complete.
+        stack.callback(_wait_until_stored, loaded, report)
         proxy = through_node(
             access,
             [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)],
@@ -354,6 +355,17 @@ def environment_through_node(
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
             del environ["REQUESTS_CA_BUNDLE"]
         yield environ
+
+
+def _wait_until_stored(loaded: Settings, report: ProxyReport) -> None:
+    """Wait for the node to store what it has sent: a container may end with this command."""
+    from dpip.client import control
+
+    if report.archives:
+        # A node that has ended, or is of an older version, has nothing left to store.
+        with contextlib.suppress(DpipError):
+            errors = control.admin(loaded.home).post("end_command", filenames=list(report.archives))
+            report.not_stored.update(errors.values())
 
 
 def _link_to_node(loaded: Settings) -> NodeLink:

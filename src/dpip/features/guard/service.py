@@ -161,8 +161,6 @@ class GuardService(Service, Explainer):
 
     async def warnings_for(self, client: str, since: float) -> list[Notice]:
         """Return the warnings about the files that a client has got since a `time.monotonic`."""
-        # A command asks this at its end. After that, its container may be removed at once.
-        await self._core.downloader.store_now()
         await self._pages.writes.wait_for_urgent(since, self._settings.timeouts.deletion_check)
         return [notice for at, to, notice in self.guard.warnings if at >= since and to == client]
 

@@ -182,7 +182,7 @@ class Relay:
         found = await self._defaults.describe(self._own_pages.upstream)
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
         # Most commands need a certificate for just these hosts. This process has the library for
-        # that loaded, which would take a command 70 ms.
+        # that loaded, which a command would have to import first.
         keep_certificate({origin(url)[1] for url in found["origins"]}, self._certificates)
         is_guarded = self._rules.has_any or self._index.is_composed
         return found | {
