@@ -241,6 +241,58 @@ def test_private_news_needs_a_token_in_each_request(office: AnyNode, end: str) -
             assert "acme" not in answer
 
 
+def assert_only_for_readers(office: AnyNode, secret: str) -> None:
+    """Assert that a text is in the verdicts that a reader gets, and in none for a stranger."""
+    guessed = [RID.from_string(each) for each in stored(office)]
+    with (
+        subscriber(office, "reader", new_token(office)) as reader,
+        subscriber(office, "stranger") as stranger,
+    ):
+        assert any(secret in answer for answer in answers(reader, office, guessed))
+        assert not any(secret in answer for answer in answers(stranger, office, guessed))
+
+
+def test_the_block_of_an_upload_to_a_public_project_is_private(office: AnyNode) -> None:
+    rid(office.url)
+    command(office, "private", "extend", "lamp")
+    upload(office, "lamp", "1.0+acme1")
+    command(office, "block", "lamp==1.0+acme1", "--why", "has our password")
+    command(office, "block", "lamp==2.0", "--why", "bad")
+    wait_for_queues(office)
+    assert any(each.endswith("/public/lamp==2") for each in stored(office))
+    assert_only_for_readers(office, "has our password")
+
+
+def test_blocks_are_private_if_upstream_needs_a_login(tmp_path: Path, index: FixtureIndex) -> None:
+    index.switches.credentials = ("bob", "secret")
+    index.add("acme-tool", wheel("acme-tool", "1.0"))
+    with node(tmp_path / "office", "--index-url", index.url) as office:
+        rid(office.url)
+        assert filenames(office.url, "acme-tool")
+        command(office, "block", "acme-tool==1.0", "--why", "bad")
+        wait_for_queues(office)
+        assert_only_for_readers(office, "acme-tool")
+
+
+@pytest.mark.parametrize("was_lifted", [False, True])
+def test_why_a_private_block_was_lifted_is_private(office: AnyNode, was_lifted: bool) -> None:
+    rid(office.url)
+    command(office, "block", "lamp==1.0", "--why", "bad")
+    wait_for_queues(office)
+    if was_lifted:
+        command(office, "block", "lamp==1.0", "--undo")
+        wait_for_queues(office)
+    upload(office, "lamp", "2.0")
+    command(office, "block", "lamp==1.0", "--why", "worse")
+    command(office, "block", "lamp==1.0", "--undo", "--why", "incident closed")
+    wait_for_queues(office)
+    assert_only_for_readers(office, "incident closed")
+    # The block that peers have from the time when the name was public must end all the same.
+    (public,) = [RID.from_string(each) for each in stored(office) if "/public/lamp" in each]
+    with subscriber(office, "peer") as peer:
+        assert any("unblock" in answer for answer in answers(peer, office, [public]))
+
+
 def test_a_release_is_new_once_and_forgotten_when_deleted(office: AnyNode) -> None:
     with subscriber(office, "reader", new_token(office)) as reader:
         upload(office, "acme-tool", "1.0")

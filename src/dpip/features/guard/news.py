@@ -118,11 +118,14 @@ class VerdictNews:
             if own.issuer or own.action is Action.ALLOW or own in self._published:
                 continue
             ruling = replace(own, by="", issuer=str(node.identity.rid))
-            # A route may have changed since the block that this ruling lifts.
-            lifts = own.action is Action.UNBLOCK and node.cache.exists(rid_of(ruling))
-            if not lifts and self._is_private(own.subject):
+            is_for_peers = True
+            if self._is_private(own.subject):
                 node.processor.accept([KnowledgeObject.from_bundle(_private_verdict(ruling))])
-            elif node.identity.signs and _is_news(ruling, node.cache):
+                # Peers may have a block from the time when the package was public. They must learn
+                # that it has ended, but not why.
+                is_for_peers = _lifts_public_block(ruling, node.cache)
+                ruling = replace(ruling, why="")
+            if is_for_peers and node.identity.signs and _is_news(ruling, node.cache):
                 bundle = Bundle.generate(rid_of(ruling), sign(ruling, node.identity.key))
                 node.processor.accept([KnowledgeObject.from_bundle(bundle)])
             self._published.add(own)
@@ -134,7 +137,17 @@ def _private_verdict(ruling: Ruling) -> Bundle:
     return Bundle.generate(rid, {"ruling": msgspec.json.encode(ruling).decode()})
 
 
-def _is_news(ruling: Ruling, cache: BundleCache) -> bool:
+def _public_ruling(ruling: Ruling, cache: BundleCache) -> Ruling | None:
+    """Return what the same issuer has last told the network about the same subject."""
     bundle = cache.read(rid_of(ruling))
-    known = None if bundle is None else verify(rid_of(ruling), bundle.contents)
+    return None if bundle is None else verify(rid_of(ruling), bundle.contents)
+
+
+def _is_news(ruling: Ruling, cache: BundleCache) -> bool:
+    known = _public_ruling(ruling, cache)
     return known is None or known.at < ruling.at
+
+
+def _lifts_public_block(ruling: Ruling, cache: BundleCache) -> bool:
+    known = _public_ruling(ruling, cache)
+    return ruling.action is Action.UNBLOCK and known is not None and known.action is Action.BLOCK

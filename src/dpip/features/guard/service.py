@@ -80,10 +80,16 @@ class GuardService(Service, Explainer):
         self.sweeper = UvSweeper(self.guards, core)
 
     def is_private(self, subject: Subject) -> bool:
-        """Return whether a subject is a private project or file. Blocks."""
+        """Return whether only readers may learn of a project, a release or a file. Blocks."""
+        if self._index.is_restricted():
+            # Upstream needs a login, so any of its names may be a secret.
+            return True
         if subject.sha256:
             return self._index.private_files.is_private(subject.sha256)
         name = subject.name
+        if "+" in subject.version and self._index.routes().extends(name):
+            # The project is public, but a local version, such as 1.0+acme1, is an upload.
+            return True
         return self._index.is_private(name) or self.guards.is_only_on_extra_index(name)
 
     def start(self, url: str) -> None:
