@@ -252,14 +252,20 @@ def assert_only_for_readers(office: AnyNode, secret: str) -> None:
         assert not any(secret in answer for answer in answers(stranger, office, guessed))
 
 
-def test_the_block_of_an_upload_to_a_public_project_is_private(office: AnyNode) -> None:
+@pytest.mark.parametrize("version", ["1.0+acme1", "1.7"])
+def test_the_block_of_an_upload_to_a_public_project_is_private(
+    office: AnyNode, version: str
+) -> None:
     rid(office.url)
     command(office, "private", "extend", "lamp")
-    upload(office, "lamp", "1.0+acme1")
-    command(office, "block", "lamp==1.0+acme1", "--why", "has our password")
+    upload(office, "lamp", version)
+    command(office, "block", f"lamp=={version}", "--why", "has our password")
+    # The first of these includes 1.0+acme1, but it does not name it.
+    command(office, "block", "lamp==1.0", "--why", "bad")
     command(office, "block", "lamp==2.0", "--why", "bad")
     wait_for_queues(office)
-    assert any(each.endswith("/public/lamp==2") for each in stored(office))
+    for public in ("/public/lamp==1", "/public/lamp==2"):
+        assert any(each.endswith(public) for each in stored(office))
     assert_only_for_readers(office, "has our password")
 
 

@@ -118,17 +118,21 @@ class VerdictNews:
             if own.issuer or own.action is Action.ALLOW or own in self._published:
                 continue
             ruling = replace(own, by="", issuer=str(node.identity.rid))
-            is_for_peers = True
             if self._is_private(own.subject):
                 node.processor.accept([KnowledgeObject.from_bundle(_private_verdict(ruling))])
                 # Peers may have a block from the time when the package was public. They must learn
                 # that it has ended, but not why.
-                is_for_peers = _lifts_public_block(ruling, node.cache)
-                ruling = replace(ruling, why="")
-            if is_for_peers and node.identity.signs and _is_news(ruling, node.cache):
-                bundle = Bundle.generate(rid_of(ruling), sign(ruling, node.identity.key))
-                node.processor.accept([KnowledgeObject.from_bundle(bundle)])
+                if _lifts_public_block(ruling, node.cache):
+                    _tell_peers(replace(ruling, why=""), node)
+            else:
+                _tell_peers(ruling, node)
             self._published.add(own)
+
+
+def _tell_peers(ruling: Ruling, node: NodeInterface) -> None:
+    if node.identity.signs and _is_news(ruling, node.cache):
+        bundle = Bundle.generate(rid_of(ruling), sign(ruling, node.identity.key))
+        node.processor.accept([KnowledgeObject.from_bundle(bundle)])
 
 
 def _private_verdict(ruling: Ruling) -> Bundle:

@@ -24,13 +24,14 @@ from dpip.features.guard.news import VerdictNews
 from dpip.features.guard.pages import WithheldFiles
 from dpip.features.guard.policy import ClientActivity, Guard, GuardPolicy
 from dpip.features.guard.release_rules import GuardRules
-from dpip.features.guard.rules import WITHHELD, Subject
+from dpip.features.guard.rules import WITHHELD, Subject, version_of
 from dpip.features.guard.serving import BlockedContent
 from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
 from dpip.node.monitoring.refusals import Explainer, Refusal
 from dpip.node.service import Service
 from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.routing import uploads_of
 from koinode.errors import UnreadableState
 
 if TYPE_CHECKING:
@@ -82,15 +83,26 @@ class GuardService(Service, Explainer):
     def is_private(self, subject: Subject) -> bool:
         """Return whether only readers may learn of a project, a release or a file. Blocks."""
         if self._index.is_restricted():
-            # Upstream needs a login, so any of its names may be a secret.
+            # `share_upstream` is off, as it is if upstream needs a login: any name may be a secret.
             return True
         if subject.sha256:
             return self._index.private_files.is_private(subject.sha256)
         name = subject.name
-        if "+" in subject.version and self._index.routes().extends(name):
-            # The project is public, but a local version, such as 1.0+acme1, is an upload.
-            return True
+        if self._index.routes().extends(name):
+            return self._is_only_uploaded(subject)
         return self._index.is_private(name) or self.guards.is_only_on_extra_index(name)
+
+    def _is_only_uploaded(self, subject: Subject) -> bool:
+        """Return whether a subject is a release of a public project that upstream does not have."""
+        name = subject.name
+
+        def is_on(page: str) -> bool:
+            files = self.guard.catalog.known_files(page)
+            releases = (Subject(name, version_of(name, file.filename)) for file in files)
+            return any(release.key == subject.key for release in releases)
+
+        # A local version, such as 1.0+acme1, may be blocked before anybody has uploaded it.
+        return ("+" in subject.version or is_on(uploads_of(name))) and not is_on(name)
 
     def start(self, url: str) -> None:
         """Start the background tasks."""

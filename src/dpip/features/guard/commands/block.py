@@ -105,7 +105,7 @@ def _add(ruling: Ruling, home: Path) -> list[str]:
     if action is not Action.ALLOW:
         if (admin := Admin.find(home)) is None:
             lines.append("No node is running: members and peers get this after `dpip node start`.")
-        elif admin.get("is_private", subject=subject):
+        elif action is Action.BLOCK and admin.get("is_private", subject=subject):
             lines.append("The package is not public here, so only members are told, and no peers.")
     if action is Action.BLOCK:
         shown = f"'{subject}'" if subject.is_range else subject
