@@ -232,7 +232,7 @@ def test_what_may_take_a_tool_to_other_files_or_indexes_is_unknown(
     with node(tmp_path / "home", "--index-url", index.url):
         found = prefetch(tmp_path / "home", tmp_path / "code", code=1)["projects"]
     doubt = "inhouse>=2 needs more than the wheel that was taken from --find-links"
-    strategy = f"index-strategy in {best / 'uv.toml'} is not read"
+    strategy = f"index-strategy in {best / 'uv.toml'} is not taken into account"
     assert [each["unknown"] for each in found] == [[doubt], [doubt], [strategy]]
 
 

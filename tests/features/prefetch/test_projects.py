@@ -343,10 +343,18 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
     ("files", "variable", "doubt"),
     [
         (LOCKED, "PIP_CONSTRAINT", ""),
-        (LOCKED, "UV_PYTHON", "the variable UV_PYTHON is not read"),
-        (LOCKED, "UV_NO_BINARY", "the variable UV_NO_BINARY is not read"),
-        ({"requirements.txt": "web"}, "PIP_CONSTRAINT", "the variable PIP_CONSTRAINT is not read"),
-        ({"requirements.txt": "-f https://links.example?a\nweb"}, "", "links.example is not read"),
+        (LOCKED, "UV_PYTHON", "the variable UV_PYTHON is not taken into account"),
+        (LOCKED, "UV_NO_BINARY", "the variable UV_NO_BINARY is not taken into account"),
+        (
+            {"requirements.txt": "web"},
+            "PIP_CONSTRAINT",
+            "the variable PIP_CONSTRAINT is not taken into account",
+        ),
+        (
+            {"requirements.txt": "-f https://links.example?a\nweb"},
+            "",
+            "links.example is not taken into account",
+        ),
         (LOCKED | {"pyproject.toml": APP.replace("web", "web>1")}, "", "the lock file lacks web>1"),
         (LOCKED | WITH_EXTRA, "", "the lock file lacks web[fast-io]"),
         (WITH_EXTRA | {"uv.lock": UV_LOCK_WITH_EXTRA}, "", ""),
@@ -370,7 +378,7 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
             {"poetry.lock": "", "poetry.toml": "installer.no-binary = ':all:'"}
             | {"pyproject.toml": backend("poetry.core.masonry.api", "poetry-core")},
             "",
-            "poetry.toml is not read",
+            "poetry.toml is not taken into account",
         ),
     ],
 )

@@ -277,7 +277,9 @@ def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_pat
         certain = dpip(*words, DPIP_HOME=str(home))
         doubted = dpip(*words, DPIP_HOME=str(home), PIP_CONSTRAINT="limits.txt")
     assert (doubted.returncode, doubted.stdout) == (0, certain.stdout)
-    assert "requirements.txt: the variable PIP_CONSTRAINT is not read" in doubted.stderr
+    assert (
+        "requirements.txt: the variable PIP_CONSTRAINT is not taken into account" in doubted.stderr
+    )
     assert "may need more" not in certain.stderr
 
 

@@ -236,7 +236,7 @@ def _python_doubts(project: LocalProject, tool: str, python: str, machine: Pytho
     if project.path.name == ENVIRONMENT:
         return []
     if machine.chosen(tool) is None:
-        return [f"the variable {tool.upper()}_PYTHON is not read"]
+        return [f"the variable {tool.upper()}_PYTHON is not taken into account"]
     # uv would have to download it.
     is_there = (project.folder / ".venv" / ENVIRONMENT).is_file() or machine.program(python)
     return [] if is_there else [f"Python {minor(python)} is not installed"]
@@ -267,7 +267,7 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
         needs.build_indexes = tuple(filter(None, map(index_root, own)))[:MAX_INDEXES]
     if project.path.name != ENVIRONMENT:
         unread = dict(unread_settings(tool, folder, os.environ))
-        needs.doubts += (f"{name} is not read" for name in unread)
+        needs.doubts += (f"{name} is not taken into account" for name in unread)
         needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, str(unread)])
 
 
@@ -470,7 +470,7 @@ def _add_settings(inputs: Inputs, needs: Needs) -> None:
             needs.link_pages.append(url)
         else:
             shown = without_credentials(url).partition("?")[0]
-            needs.doubts.append(f"--find-links {shown} is not read")
+            needs.doubts.append(f"--find-links {shown} is not taken into account")
 
 
 def _installed(folder: Path) -> Iterator[LockedPackage]:
