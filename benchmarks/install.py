@@ -19,7 +19,9 @@ errors, for the applications and for all public projects in `projects.py`.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
+import shutil
 import sys
 import tempfile
 from collections import defaultdict
@@ -28,7 +30,7 @@ from statistics import median
 from typing import NamedTuple
 
 from benchmarks.projects import APPLICATIONS, PROJECTS
-from benchmarks.runs import RECORDING, Bench, Usage, live, recorded
+from benchmarks.runs import RECORDING, Bench, StartedNode, Usage, live, recorded
 
 from dpip.base.http.pip_config import public_index
 from dpip.base.http.urls import index_root
@@ -45,8 +47,11 @@ class Part(NamedTuple):
 
 TWO_RUNS = ("first run", "second run")
 """Without a node. The second run has the tool's own cache from the first."""
+NGINX = shutil.which("nginx")
+WITH_NGINX = ("cold node", "warm node", *(["nginx"] if NGINX else []))
+"""nginx, if it is installed, serves the same files from a folder: the best that a node could do."""
 PARTS = {
-    "setup": Part("uv sync", "uv sync after setup", {"near": (1.8, 0.9)}),
+    "setup": Part("uv sync", "uv sync after setup", {"near": (1.8, 0.9)}, WITH_NGINX),
     "uv": Part("uv sync", "dpip run uv sync", {"near": (1.9, 1.25), "distant": (1.05, 0.3)}),
     "download": Part("pip download", "dpip download", {"near": (0.55, 0.35)}),
     "install": Part("pip install", "dpip install", {"near": (0.55, 0.2)}),
@@ -90,7 +95,9 @@ class Comparison:
         self.is_same = True
 
     def print_rows(self, case: Path, part: Part) -> None:
-        runs, budgets = self._measure(case, part), part.budgets.get(self._index)
+        program = NGINX if "nginx" in part.states else None
+        with self._bench.nginx(program, case) if program else contextlib.nullcontext() as nginx:
+            runs, budgets = self._measure(case, part, nginx), part.budgets.get(self._index)
         wall, processor = _medians(runs["plain"])
         for number, state in enumerate(part.states):
             seconds, used = _medians(runs[state])
@@ -102,6 +109,7 @@ class Comparison:
             self.is_same &= is_same
             self._ratios[part.ours, state].append(seconds / wall)
             has_budget = part.ours not in MEDIAN_BUDGETS or case.stem == "web-service"
+            has_budget &= state != "nginx"
             verdict = _verdict(seconds / wall, budgets[number]) if budgets and has_budget else ""
             result = "failed" if None in results else "same" if len(results) == 1 else "differs"
             result += f", and {len(more)} more `.pyc`" if more else ""
@@ -120,7 +128,7 @@ class Comparison:
             if len(ratios) > 1:
                 print(f"| median | `{ours}`, {state} | | {median(ratios):.2f} | | {verdict} | |")
 
-    def _measure(self, case: Path, part: Part) -> dict[str, list[Usage]]:
+    def _measure(self, case: Path, part: Part, nginx: StartedNode | None) -> dict[str, list[Usage]]:
         bench, runs = self._bench, defaultdict(list)
         if self._index == "distant" and case not in self._recorded:
             self._recorded.add(case)
@@ -153,7 +161,8 @@ class Comparison:
                 run_plain()
                 for state in part.states:
                     bench.settle(node)
-                    runs[state].append(bench.run(part.ours, case, node))
+                    server = nginx if nginx and state == "nginx" else node
+                    runs[state].append(bench.run(part.ours, case, server))
                 self.peak_megabytes = max(self.peak_megabytes, node.peak_megabytes())
         return runs
 

@@ -13,10 +13,13 @@ import sys
 import sysconfig
 import tempfile
 import time
+import tomllib
+import urllib.request
 import venv
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from benchmarks import servers
 from benchmarks.projects import APPLICATIONS, PROJECTS, write_requirements
 from benchmarks.solver import PEERS
 
@@ -43,6 +46,7 @@ def getaddrinfo(host, *rest):
 _socket.getaddrinfo = getaddrinfo
 """
 """A name server that drops look-ups in a burst, for Python's `socket`. uv is not affected."""
+_RUNS_HERE = re.compile(rf"(-any|manylinux.*_{os.uname().machine})\.whl$")
 
 
 class Usage(NamedTuple):
@@ -214,6 +218,21 @@ class Bench:
         environ = self.environ | {"DPIP_HOME": node.home}
         subprocess.run([DPIP, "status"], env=environ, capture_output=True, check=True)
         node.wait_until_idle()
+
+    @contextlib.contextmanager
+    def nginx(self, program: str, requirements: Path) -> Iterator[StartedNode]:
+        """Serve the locked wheels as plain files, at the paths where uv asks a node for them."""
+        lock = tomllib.loads((self._locked(requirements) / "uv.lock").read_text())
+        urls = [wheel["url"] for package in lock["package"] for wheel in package.get("wheels", ())]
+        with tempfile.TemporaryDirectory() as made:
+            root = Path(made)
+            root.chmod(0o755)  # workers of nginx may run as nobody
+            for url in filter(_RUNS_HERE.search, urls):
+                path = root / "upstream" / url.partition("//")[2]
+                path.parent.mkdir(parents=True, exist_ok=True)
+                urllib.request.urlretrieve(url, path)
+            with servers.nginx(Path(program), root, root / "nginx") as url:
+                yield StartedNode(url, made, int((root / "nginx" / "nginx.pid").read_text()))
 
     @contextlib.contextmanager
     def node(self) -> Iterator[StartedNode]:
