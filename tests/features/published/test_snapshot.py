@@ -19,7 +19,9 @@ from tests.timeouts import patient
 from dpip import settings
 from dpip.cli import main
 from dpip.features.private.packages import PrivatePackages
+from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import Subscription
+from dpip.features.published.own_index import publish
 from dpip.features.published.snapshot import (
     FILE_LIST,
     Snapshot,
@@ -42,8 +44,10 @@ from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.ipfs.unixfs.tree import Importer
 from dpip.ipfs.unixfs.tree import write as write_tree
+from dpip.simple.model import File, Project
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import Routes
+from dpip.store.catalog.records import PageRecord
 from dpip.store.content_store import NotInStore, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
@@ -256,6 +260,79 @@ def test_an_index_with_another_layout_is_imported(use: Use, tmp_path: Path) -> N
 def test_a_file_must_have_the_hash_on_its_page(use: Use, tmp_path: Path) -> None:
     chunked_anew(tmp_path, lambda tree: (tree / "lamp" / LAMP.filename).write_bytes(b"other"))
     assert f"{LAMP.filename}: its SHA-256 differs" in use(tmp_path / "other.car", code=1)
+
+
+LINK = f'<a href="https://files.example/{NEW_LAMP.filename}">new</a>'.encode()
+FORGED = {
+    "html": ("lamp/index.html", b"</body>", LINK + b"</body>"),
+    "html that only some read": ("lamp/index.html", b"</body>", b"<script>" + LINK + b"</script>"),
+    "base": ("lamp/index.html", b"<head>", b'<head><base href="https://files.example/">'),
+    "root page": ("index.html", b"</body>", LINK + b"</body>"),
+    "list": (FILE_LIST, b"lamp/", b"other/"),
+    "metadata": (f"lamp/{LAMP.filename}.metadata", b"Name:", b"Requires-Dist: oil\nName:"),
+    "unlisted": (f"lamp/{NEW_LAMP.filename}", b"", NEW_LAMP.content),
+    "unlisted in the root": (NEW_LAMP.filename, b"", NEW_LAMP.content),
+    "other spelling": ("Oil/index.html", b"", LINK),
+}
+
+
+@pytest.mark.parametrize("kind", FORGED)
+def test_a_snapshot_has_only_what_is_shown(kind: str, use: Use, tmp_path: Path) -> None:
+    name, old, new = FORGED[kind]
+
+    def forge(tree: Path) -> None:
+        (file := tree / name).parent.mkdir(exist_ok=True)
+        file.write_bytes(file.read_bytes().replace(old, new) if old else new)
+
+    chunked_anew(tmp_path, forge)
+    before = state()
+    error = use(tmp_path / "other.car", code=1)
+    assert "other.car is refused: " in error
+    assert name.removesuffix("/index.html") in error
+    assert main.main(["snapshot", "show", str(tmp_path / "other.car")]) == 1
+    assert state() == before
+
+
+def test_both_pages_cannot_link_elsewhere(use: Use, tmp_path: Path) -> None:
+    def forge(tree: Path) -> None:
+        for name, link in {"index.html": 'href="', "index.json": '"url":"'}.items():
+            page = tree / "lamp" / name
+            page.write_text(page.read_text().replace(link, f"{link}https://files.example/"))
+
+    chunked_anew(tmp_path, forge)
+    assert "leads elsewhere" in use(tmp_path / "other.car", code=1)
+
+
+def test_a_published_index_is_imported(use: Use, tmp_path: Path) -> None:
+    """Its pages have upstream's facts, which those of a snapshot leave out."""
+    maker, local = tmp_path / "maker", wheel("lamp", "2.0+cpu")
+    stored = {"lamp": [LAMP, local], "oil": [OIL], "oil-can": [wheel("oil-can", "1.0")]}
+    export(tmp_path / "a.car", [each for group in stored.values() for each in group])
+    with Databases(maker) as databases:
+        for name, group in stored.items():
+            listed = tuple(
+                File(
+                    each.filename,
+                    f"https://files.example/{each.filename}",
+                    {"sha256": each.sha256, "md5": "0" * 32},
+                    requires_python=">=3.8,<4",
+                    upload_time="2026-01-01T00:00:00.000001Z",
+                    yanked="" if each is local else 'a "bad" one',
+                    gpg_sig=False,
+                    provenance="https://files.example/provenance?a=1&b=2",
+                )
+                for each in group
+            )
+            page = Project(name, listed, status="archived", status_reason="old", last_serial=7)
+            databases.catalog.put_page(PageRecord(name, 1.0, serial=7), page).result()
+    config = settings.load()._replace(home=maker)
+    root = publish(config, ipfs_content.keys(config).generate("index"), progress=print).head.root
+    with opened(maker) as archives:
+        blocks = walk(ArchiveBlockstore(archives), root)
+        (tmp_path / "mirror.car").write_bytes(b"".join(car.write([root], blocks)))
+    use(tmp_path / "mirror.car")
+    assert b"Name: lamp" in read(root, f"lamp/{local.filename}.metadata")
+    assert b"data-yanked" in read(root, "oil/index.html")
 
 
 def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -> None:

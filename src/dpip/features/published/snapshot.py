@@ -95,22 +95,24 @@ def make_snapshot(
 
 
 def _write_index(store: Blockstore, archives: Archives, files: Collection[SnapshotFile]) -> CID:
-    directory, names = Directory(store, tree.PROFILE), list[str]()
+    directory = Directory(store, tree.PROFILE)
     for name, of_project in groupby(sorted(files), lambda file: file.project):
         listed, stored = zip(*(_listed(archives, file) for file in of_project), strict=True)
         page = Project(name, listed, versions_of(listed))
         by_name = {file.filename: each for file, each in zip(listed, stored, strict=True)}
         link = tree.write_project(store, page, by_name)
         directory.set(name, link.cid, link.tsize)
-        names.append(name)
-    lines = (f"{file.sha256}  {file.project}/{file.filename}\n" for file in sorted(files))
-    for name, content in (
-        (tree.PAGE, tree.HEAD + tree.encode_names(names) + tree.TAIL),
-        (FILE_LIST, "".join(lines).encode()),
-    ):
+    for name, content in root_files(files).items():
         link = tree.put_file(store, content)
         directory.set(name, link.cid, link.tsize)
     return directory.write().cid
+
+
+def root_files(files: Collection[SnapshotFile]) -> dict[str, bytes]:
+    """Return what lies beside the directories of the projects, by name."""
+    names = tree.encode_names(sorted({file.project for file in files}))
+    lines = (f"{file.sha256}  {file.project}/{file.filename}\n" for file in sorted(files))
+    return {tree.PAGE: tree.HEAD + names + tree.TAIL, FILE_LIST: "".join(lines).encode()}
 
 
 def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.PublishedFile]:

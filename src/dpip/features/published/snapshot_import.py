@@ -4,6 +4,9 @@ Nothing in the home changes before everything is verified. `verified` reads each
 file into the scratch folder, and checks all other blocks. Only then does `store_index` move the
 archives in, as if they had been downloaded.
 
+An index may have nothing but what its JSON pages list: `dpip snapshot show` prints that for
+approval, while a tool that uses a gateway reads the HTML pages, and can ask for any path.
+
 Blocks that the file lacks may be in the home: `--since` leaves out those of an earlier snapshot.
 """
 
@@ -21,7 +24,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError
 from dpip.features.published.keep import IMPORTED
-from dpip.features.published.snapshot import SnapshotFile
+from dpip.features.published.snapshot import SnapshotFile, root_files
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.home import disk_errors
 from dpip.ipfs import car, unixfs
@@ -29,7 +32,8 @@ from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import Pins
 from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
 from dpip.ipfs.unixfs import walk
-from dpip.simple.codecs import decode_json_page
+from dpip.simple.archive_metadata import read_metadata
+from dpip.simple.codecs import decode_json_page, encode_html_page
 from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
@@ -37,13 +41,16 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.store.catalog.records import ArchiveRecord
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator
 
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.features.published.snapshot import ShowProgress
     from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.store.catalog.catalog import Catalog
+
+    Listed = tuple[SnapshotFile, CID, CID | None]
+    """An archive, its CID, and that of its metadata file."""
 
 MAX_FILES = 200_000
 ORIGIN = "snapshot"
@@ -59,10 +66,11 @@ class BadSnapshot(DpipError):
 
 @dataclass(frozen=True, slots=True)
 class VerifiedFile:
-    """An archive of the index, its CID there, and its copy in the scratch folder."""
+    """An archive of the index, its CID and its metadata's, and its copy in the scratch folder."""
 
     file: SnapshotFile
     cid: CID
+    metadata: CID | None
     path: Path
 
 
@@ -98,8 +106,8 @@ def verified(
             )
         public, *private = (
             [
-                VerifiedFile(file, cid, folder / f"{file.sha256}-{cid}")
-                for file, cid in _listed(path, blocks, root)
+                VerifiedFile(file, cid, metadata, folder / f"{file.sha256}-{cid}")
+                for file, cid, metadata in _listed(path, blocks, root)
             ]
             for root in blocks.roots
         )
@@ -126,7 +134,7 @@ def root_of(path: Path) -> CID:
 
 def files_of(blocks: Blockstore, root: CID) -> list[SnapshotFile]:
     """Return the files that a snapshot lists, without reading them. Raises BadSnapshot."""
-    return [file for file, _ in _listed(root, blocks, root)]
+    return [file for file, *_ in _listed(root, blocks, root)]
 
 
 @contextlib.contextmanager
@@ -145,36 +153,83 @@ def _blaming(path: Path | CID, part: str) -> Iterator[None]:
         raise BadSnapshot(f"{path} is damaged: {part}: {error}") from None
 
 
-def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[tuple[SnapshotFile, CID]]:
-    """Return the files on the pages of an index, with their CIDs. Errors name `path`."""
+def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[Listed]:
+    """Return the files on the pages of an index, which has no others. Errors name `path`."""
     with _blaming(path, "the list of projects"):
-        entry = unixfs.load(blocks, root)
-        links = [] if entry.is_file else list(islice(unixfs.entries(blocks, entry), MAX_FILES + 1))
-    found: list[tuple[SnapshotFile, CID]] = []
-    for link in links:
-        if is_valid_name(link.name) and normalize(link.name) == link.name:
-            found += _of_project(path, blocks, link.name, link.cid)
-        if max(len(links), len(found)) > MAX_FILES:
-            raise BadSnapshot(f"{path} has more than {MAX_FILES:,} files", hint="")
-    if not any(link.name == PAGE for link in links):
+        entries = _entries(blocks, root)
+    if PAGE not in entries:
         raise BadSnapshot(f"{path} is not a snapshot", hint="use `dpip ipfs car import` for it")
+    found: list[Listed] = []
+    for name, cid in entries.items():
+        if is_valid_name(name) and normalize(name) == name:
+            found += _of_project(path, blocks, name, cid)
+        if len(found) > MAX_FILES:
+            raise BadSnapshot(f"{path} has more than {MAX_FILES:,} files", hint="")
+    files = [file for file, *_ in found]
+    beside = root_files(files)
+    _check_names(path, "", entries, {*beside, *(file.project for file in files)})
+    for name in sorted(beside.keys() & entries.keys()):
+        with _blaming(path, "a page"):
+            _check_content(path, name, blocks, entries[name], beside[name])
     return found
 
 
 def _of_project(
     path: Path | CID, blocks: Blockstore, name: str, directory: CID
-) -> Iterator[tuple[SnapshotFile, CID]]:
+) -> Iterator[Listed]:
     with _blaming(path, f"the page of {name}"):
-        cid = unixfs.resolve(blocks, directory, [JSON_PAGE]).cid
-        page = decode_json_page(b"".join(unixfs.read(blocks, cid, 0, MAX_PAGE)))
+        entries = _entries(blocks, directory)
+        as_json, as_html = (unixfs.resolve(blocks, directory, [x]).cid for x in (JSON_PAGE, PAGE))
+        page = decode_json_page(b"".join(unixfs.read(blocks, as_json, 0, MAX_PAGE)))
         for file in page.files:
             if not is_sha256(file.sha256 or "") or not is_safe_filename(file.filename):
                 raise UpstreamInvalid(f"{file.filename!r} has an invalid name or no SHA-256")
+            if file.url != file.filename:
+                raise _forged(path, f"the link to {file.filename} leads elsewhere")
+        # By bytes and not by links, because each tool finds other links in odd HTML.
+        _check_content(path, f"{name}/{PAGE}", blocks, as_html, encode_html_page(page))
+    names = {file.filename for file in page.files}
+    names |= {f"{each}.metadata" for each in names if each.endswith(".whl")}
+    _check_names(path, f"{name}/", entries, {PAGE, JSON_PAGE, *names})
     for file in page.files:
         with _blaming(path, file.filename):
             cid, sha256 = unixfs.resolve(blocks, directory, [file.filename]).cid, file.sha256 or ""
             listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
-        yield listed, cid
+            if (metadata := entries.get(f"{file.filename}.metadata")) is not None:
+                unixfs.size(blocks, metadata)  # fails for a directory, which could hide files
+        yield listed, cid, metadata
+
+
+def _entries(blocks: Blockstore, cid: CID) -> dict[str, CID]:
+    """Return the entries of a directory by name; none for a file."""
+    entry = unixfs.load(blocks, cid)
+    links = [] if entry.is_file else list(islice(unixfs.entries(blocks, entry), MAX_FILES + 1))
+    if len(links) > MAX_FILES:
+        raise UpstreamInvalid(f"it has more than {MAX_FILES:,} files")
+    entries = {link.name: link.cid for link in links}
+    if len(entries) < len(links):
+        # A gateway might serve the one that was not checked.
+        raise UpstreamInvalid("its directory has a name twice")
+    return entries
+
+
+def _check_names(path: Path | CID, folder: str, names: Collection[str], listed: set[str]) -> None:
+    if others := set(names) - listed:
+        raise _forged(path, f"it has {folder + min(others)[:200]!r}, which no page lists")
+
+
+def _check_content(
+    path: Path | CID, name: str, blocks: Blockstore, cid: CID, expected: bytes
+) -> None:
+    if b"".join(unixfs.read(blocks, cid, 0, len(expected) + 1)) != expected:
+        raise _forged(path, f"{name} does not match the files that it describes")
+
+
+def _forged(path: Path | CID, reason: str) -> BadSnapshot:
+    """Return the error for intact blocks that dpip would not have written: no copy helps."""
+    return BadSnapshot(
+        f"{path} is refused: {reason}", hint="it may be forged; ask its maker for a new one"
+    )
 
 
 def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowProgress) -> None:
@@ -192,6 +247,11 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
                 progress(total, done)
             if digest.hexdigest() != each.file.sha256:
                 raise UpstreamInvalid("its SHA-256 differs from that on its page")
+        # Installers take the dependencies from the metadata file, and not from the wheel.
+        if each.metadata is not None and (own := read_metadata(each.path, each.file.filename)):
+            name = f"{each.file.project}/{each.file.filename}.metadata"
+            with _blaming(path, name):
+                _check_content(path, name, index.blocks, each.metadata, own)
 
 
 def store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> None:
