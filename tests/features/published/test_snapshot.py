@@ -167,7 +167,7 @@ def test_both_homes_list_show_and_remove_it(
 
     root = str(export(path := tmp_path / "a.car", [OIL]).root)
     maker = ("--home", tmp_path / "maker")
-    assert snapshot("use", path) == {"root": root, "imported": [OIL.filename]}
+    assert snapshot("use", path) == {"root": root, "private_root": None, "imported": [OIL.filename]}
     row = {"root": root, "only": False, "file_count": 1, "bytes": len(OIL.content)}
     assert snapshot("list") == [row | {"used": True, "made_here": False}]
     assert snapshot("list", *maker) == [row | {"used": False, "made_here": True}]
@@ -377,6 +377,19 @@ def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:
     before = state()
     assert "different content" in use(tmp_path / "b.car", "--include-private", code=1)
     assert state() == before
+
+
+def test_the_printed_cids_cover_the_private_packages(
+    use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    made = export(path := tmp_path / "a.car", [LAMP], [SECRET])
+    assert (
+        use(path, "--include-private") == f"{made.root}\n{made.private_root} (private packages)\n"
+    )
+    assert main.main(["snapshot", "show", str(path), "--json"]) == 0
+    printed = capsys.readouterr()
+    assert json.loads(printed.out)["private_root"] == str(made.private_root)
+    assert str(made.private_root) in printed.err
 
 
 def test_a_file_cannot_publish_what_only_the_owner_may_read(use: Use, tmp_path: Path) -> None:

@@ -243,9 +243,13 @@ def test_a_file_of_an_unlisted_host_is_private(index: FixtureIndex, tmp_path: Pa
         refused = dpip("snapshot", "create", str(wanted), DPIP_HOME=str(home))
         assert "git.example/theme is a git repository" in refused.stderr
         wanted.write_text(f"-i {index.url}\nmodel @ {forge.model}\nsource @ {forge.tag}\n")
-        create(home, wanted, "-o", file, "--include-private")
+        words = ("snapshot", "create", str(wanted), "-o", str(file), "--include-private")
+        made = dpip(*words, DPIP_HOME=str(home))
+        assert made.returncode == 0, made.stderr
     used = dpip("snapshot", "use", str(file), "--include-private", DPIP_HOME=str(other))
     assert used.returncode == 0, used.stderr
+    assert made.stdout == used.stdout
+    assert made.stdout.endswith(" (private packages)\n")
     with node(other, "--index-url", index.url, "--offline"):
         install("uv", other, tmp_path / "target", "-r", str(wanted))
     assert installed(tmp_path / "target") == {"model-1.0", "needed-2.0", "source-1.0"}

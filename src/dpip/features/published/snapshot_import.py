@@ -79,6 +79,7 @@ class VerifiedIndex:
     """The verified content of a CAR file."""
 
     root: CID
+    private_root: CID | None
     public: list[VerifiedFile]
     private: list[VerifiedFile]
     blocks: Blockstore
@@ -111,7 +112,10 @@ def verified(
             ]
             for root in blocks.roots
         )
-        found = VerifiedIndex(blocks.roots[0].to_v1(), public, next(iter(private), []), blocks)
+        first, *second = (root.to_v1() for root in blocks.roots)
+        found = VerifiedIndex(
+            first, next(iter(second), None), public, next(iter(private), []), blocks
+        )
         _unpack_all(path, found, folder, progress)
         with _blaming(path, "a page"):
             unpacked = {each.cid.multihash for each in (*found.public, *found.private)}

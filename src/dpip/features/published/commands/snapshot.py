@@ -185,7 +185,8 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
         print_result(answer, str(snapshot.root), as_json=args.json)
     else:
         # The file may be standard output.
-        output.report(args.output, json.dumps(answer) if args.json else str(snapshot.root))
+        cids = _cids(snapshot.root, snapshot.private_root)
+        output.report(args.output, json.dumps(answer) if args.json else cids)
 
 
 def _needed_files(
@@ -294,16 +295,20 @@ def _by_audience(
 
 def _use(config: Settings, args: argparse.Namespace) -> None:
     files: list[SnapshotFile] = []
+    private_root = None
     if _is_file(args.snapshot):
-        root, files = _import(config, Path(args.snapshot), args)
+        root, private_root, files = _import(config, Path(args.snapshot), args)
         wanted = Subscription("", root=str(root))
     else:
         wanted = _named(args.snapshot)
     following.follow(config, wanted, args)
     following.serve(config, args.serve, f"dpip snapshot use {wanted.root}")
-    answer = {"root": wanted.root, "imported": [file.filename for file in files]}
-    # The user compares the CID of a file with the one that its maker got.
-    print_result(answer, wanted.root, as_json=args.json)
+    answer = {
+        "root": wanted.root,
+        "private_root": private_root and str(private_root),
+        "imported": [file.filename for file in files],
+    }
+    print_result(answer, _cids(wanted.root, private_root), as_json=args.json)
 
 
 @contextlib.contextmanager
@@ -320,8 +325,8 @@ def _verified(
 
 def _import(
     config: Settings, path: Path, args: argparse.Namespace
-) -> tuple[CID, list[SnapshotFile]]:
-    """Verify and store the snapshot in a file; return its CID and its files."""
+) -> tuple[CID, CID | None, list[SnapshotFile]]:
+    """Verify and store the snapshot in a file; return its two CIDs and its files."""
     with (
         opened(config.home) as archives,
         Databases(config.home) as databases,
@@ -345,7 +350,7 @@ def _import(
     files = [each.file for each in (*index.public, *index.private)]
     if not args.quiet:
         sys.stderr.write(f"Imported {_summary(files)}\n")
-    return index.root, files
+    return index.root, index.private_root, files
 
 
 def _check_private(
@@ -390,6 +395,7 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
 
 def _show(config: Settings, args: argparse.Namespace) -> None:
     private: list[SnapshotFile] = []
+    private_root = None
     if _is_file(args.snapshot):
         with (
             opened(config.home) as archives,
@@ -397,7 +403,7 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
             _verified(Path(args.snapshot), archives, databases, quiet=args.quiet) as index,
         ):
             root, public = str(index.root), [each.file for each in index.public]
-            private = [each.file for each in index.private]
+            private_root, private = index.private_root, [each.file for each in index.private]
     else:
         root = _named(args.snapshot).root
         with reading.opened(config, args.snapshot) as blocks:
@@ -413,10 +419,17 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
         for file in files
     ]
     table = Table(("file", "size", ""), rows)
-    answer = {"root": root, "files": files, "bytes": sum(file["size"] for file in files)}
+    answer = {
+        "root": root,
+        "private_root": private_root and str(private_root),
+        "files": files,
+        "bytes": sum(file["size"] for file in files),
+    }
     print_result(answer, *table.lines(), as_json=args.json, table=table)
     if not args.quiet:
         sys.stderr.write(f"The snapshot {root} has {_summary([*public, *private])}\n")
+        if private_root is not None:
+            sys.stderr.write(f"Its private packages have the CID {private_root}\n")
 
 
 def _list(config: Settings, args: argparse.Namespace) -> None:
@@ -476,6 +489,11 @@ def _named(snapshot: str) -> Subscription:
         f"{snapshot[:200]!r} is neither a file nor the CID of a snapshot",
         hint="see `dpip snapshot list`; an index with a name is followed by `dpip index use`",
     )
+
+
+def _cids(root: CID | str, private_root: CID | None) -> str:
+    """Return what the user of a file compares with its maker. Only both CIDs cover all of it."""
+    return f"{root}\n{private_root} (private packages)" if private_root else str(root)
 
 
 def _summary(files: Sequence[SnapshotFile]) -> str:
