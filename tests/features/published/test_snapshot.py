@@ -392,6 +392,30 @@ def test_the_printed_cids_cover_the_private_packages(
     assert str(made.private_root) in printed.err
 
 
+def test_remove_says_what_goes_and_what_stays(
+    use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def remove(name: str, code: int = 0) -> str:
+        assert main.main(["snapshot", "remove", str(tmp_path / name)]) == code
+        return "".join(capsys.readouterr())
+
+    monkeypatch.setattr("dpip.features.published.commands.snapshot.print_summary", print)
+    export(tmp_path / "a.car", [LAMP])
+    export(tmp_path / "b.car", [LAMP], [SECRET])
+    use(tmp_path / "b.car", "--include-private")
+    assert "its CID from `dpip snapshot list`" in remove("gone.car", code=2)
+    said = remove("a.car")
+    assert "are one snapshot" in said
+    assert f"stay: {SECRET.filename}\nhint: remove one with `dpip private delete FILE`" in said
+    assert "`dpip store gc --cache`" in said
+    assert main.main(["private", "delete", SECRET.filename]) == 0
+    assert main.main(["store", "gc", "--cache", "--grace", "0s"]) == 0
+    with opened(settings.load().home) as archives:
+        assert not archives.has(LAMP.sha256)
+    use(tmp_path / "a.car")
+    assert "private" not in remove("a.car")
+
+
 def test_a_file_cannot_publish_what_only_the_owner_may_read(use: Use, tmp_path: Path) -> None:
     root = export(tmp_path / "a.car", [OIL]).root
     use(tmp_path / "a.car")

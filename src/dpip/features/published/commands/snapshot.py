@@ -384,10 +384,30 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
     if was_made:
         kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this home")
     if was_used or was_made:
-        print_summary("Removed the snapshot; `dpip store gc` frees its space")
+        print_summary(
+            "Removed the snapshot. Its packages stay in the cache; `dpip store gc --cache` empties"
+            " that, except for the files of the last hour"
+        )
+        _mention_private(config)
     else:
         sys.stderr.write(f"warning: no snapshot {gone.root} here: see `dpip snapshot list`\n")
     print_result({"root": gone.root, "removed": was_used or was_made}, as_json=args.json)
+
+
+def _mention_private(config: Settings) -> None:
+    """Say what `remove` does if files with private packages were imported."""
+    with Databases(config.home) as databases:
+        private = PrivatePackages(databases.state)
+        imported = {name for name, owner in private.uploaders().items() if owner == "snapshot"}
+        pages = filter(None, map(private.project, private.projects()))
+        left = sorted(imported & {file.filename for page in pages for file in page.files})
+    if left:
+        sys.stderr.write(
+            "note: files that differ only in their private packages are one snapshot, so this has"
+            " removed the public packages of all of them\n"
+            f"note: the private packages of all snapshots stay: {', '.join(_shortened(left))}\n"
+            "hint: remove one with `dpip private delete FILE`\n"
+        )
 
 
 # Looking at snapshots
@@ -480,6 +500,11 @@ def _is_file(snapshot: str) -> bool:
 def _named(snapshot: str) -> Subscription:
     """Return the snapshot that an argument names; of a file, only the header is read."""
     if _is_file(snapshot):
+        if not Path(snapshot).exists():
+            raise UsageError(
+                f"there is no file {snapshot}",
+                hint="give the path of the file, or its CID from `dpip snapshot list`",
+            )
         with with_file_errors():
             return Subscription("", root=str(root_of(Path(snapshot))))
     with contextlib.suppress(UsageError):
