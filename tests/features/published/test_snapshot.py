@@ -204,6 +204,17 @@ def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None
     assert read(second, f"lamp/{NEW_LAMP.filename}") == NEW_LAMP.content
 
 
+def test_a_later_snapshot_does_not_overwrite_the_earlier_one(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    export(path := tmp_path / "a.car", [OIL])
+    (link := tmp_path / "link.car").hardlink_to(path)
+    for output in (path, link, tmp_path / "maker/../a.car"):
+        words = [tmp_path, "-o", output, "--since", path, "--home", tmp_path / "maker"]
+        assert main.main(["snapshot", "create", *map(str, words)]) == 2
+        assert f"-o would overwrite {path}" in capsys.readouterr().err
+
+
 def test_an_unknown_earlier_snapshot_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(NotInStore):
         export(tmp_path / "a.car", [LAMP], since=CID.of(b"", DAG_PB))

@@ -145,8 +145,14 @@ def _create(config: Settings, args: argparse.Namespace) -> None:
     if args.output is not None:
         output.check(args.output)
     if args.since:
+        earlier = CID.parse(_named(args.since).root)
+        if _is_file(args.since) and args.output.exists() and args.output.samefile(args.since):
+            raise UsageError(
+                f"-o would overwrite {args.since}, without which the new file cannot be imported",
+                hint="write to another file, or leave out --since",
+            )
         with opened(config.home) as archives:
-            known = blocks_of(ArchiveBlockstore(archives), CID.parse(_named(args.since).root))
+            known = blocks_of(ArchiveBlockstore(archives), earlier)
     public, private = _needed_files(config, args)
     if is_restricted := UpstreamSharing(config).is_restricted():
         sys.stderr.write(
