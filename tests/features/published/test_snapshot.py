@@ -6,6 +6,8 @@ import asyncio
 import hashlib
 import io
 import json
+import os
+import sys
 import tracemalloc
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
@@ -187,6 +189,16 @@ def test_what_is_no_snapshot_gets_a_hint(
     assert f"`dpip snapshot use {path}`" in capsys.readouterr().err
     assert main.main(["snapshot", "show", str(root)]) == 1
     assert "CID@URL" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("action", ["use", "show", "remove"])
+def test_a_pipe_is_refused(action: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    if sys.platform == "win32":
+        pytest.skip("Windows has no pipes in folders")
+    for name in ("stdin", "a.car"):
+        os.mkfifo(tmp_path / name)
+        assert main.main(["snapshot", action, str(tmp_path / name)]) == 2
+        assert f"{name} is not a regular file" in capsys.readouterr().err
 
 
 def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None:

@@ -499,8 +499,16 @@ def _files_in(blocks: Blockstore, root: str) -> list[SnapshotFile]:
 
 
 def _is_file(snapshot: str) -> bool:
-    """Return whether an argument names a file, even one that is missing, and no CID."""
-    return Path(snapshot).is_file() or (snapshot.endswith(".car") and "@" not in snapshot)
+    """Return whether an argument names a file, even one that is missing, and no CID.
+
+    Raises UsageError for a pipe or a device: a snapshot is not read in order.
+    """
+    path = Path(snapshot)
+    if path.exists() and not (path.is_file() or path.is_dir()):
+        raise UsageError(
+            f"{snapshot} is not a regular file", hint="save the snapshot to a file, and name that"
+        )
+    return path.is_file() or (snapshot.endswith(".car") and "@" not in snapshot)
 
 
 def _named(snapshot: str) -> Subscription:
