@@ -144,6 +144,21 @@ def test_an_imported_snapshot_is_followed_and_kept(use: Use, tmp_path: Path) -> 
         read(root, FILE_LIST)
 
 
+def test_a_snapshot_behind_a_closed_one_gets_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def said(name: str, *words: str) -> str:
+        assert main.main(["snapshot", "use", "-q", str(tmp_path / name), *words]) == 0
+        return capsys.readouterr().err
+
+    first = export(tmp_path / "a.car", [LAMP]).root
+    export(tmp_path / "b.car", [NEW_LAMP])
+    assert said("a.car", "--only") == ""
+    for words in ((), ("--only",)):
+        assert f"{first} comes first and is used with --only" in said("b.car", *words)
+    assert said("b.car", "--only", "--first") == ""
+
+
 def test_a_file_is_shown_without_being_imported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

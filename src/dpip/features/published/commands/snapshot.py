@@ -15,6 +15,7 @@ import contextlib
 import json
 import sys
 from dataclasses import replace
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -307,7 +308,14 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
         wanted = Subscription("", root=str(root))
     else:
         wanted = _named(args.snapshot)
-    following.follow(config, wanted, args)
+    order = map(Subscription.parse, following.follow(config, wanted, args))
+    for earlier in takewhile(lambda one: not one.is_same(wanted), order):
+        if earlier.only:
+            sys.stderr.write(
+                f"warning: {earlier.label} comes first and is used with --only, so it hides this"
+                " snapshot's releases of its projects\n"
+                "hint: add --first, or stop using the other one\n"
+            )
     following.serve(config, args.serve, f"dpip snapshot use {wanted.root}")
     answer = {
         "root": wanted.root,
