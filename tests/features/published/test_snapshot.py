@@ -413,7 +413,9 @@ def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:
             assert not archives.store.has(made.private_root)
     export(tmp_path / "b.car", [OIL], [Archive(SECRET.filename, LAMP.content)])
     before = state()
-    assert "different content" in use(tmp_path / "b.car", "--include-private", code=1)
+    error = use(tmp_path / "b.car", "--include-private", code=1)
+    assert "different content" in error
+    assert "use another home" in error
     assert state() == before
 
 

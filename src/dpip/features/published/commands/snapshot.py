@@ -50,6 +50,7 @@ from dpip.home import check_format, prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
+from dpip.simple.upload import FileExists
 from dpip.store.content_store import NotInStore, opened, with_file_errors
 from dpip.store.databases import Databases
 
@@ -382,10 +383,18 @@ def _check_private(
             f"{path} has packages that come only from the team's node: {_names(of_team)}",
             hint="import it into a home that is not a member of the team",
         )
-    for each in private:
-        PrivatePackages(databases.state).check_file(
-            each.file.project, each.file.filename, each.file.sha256
-        )
+    try:
+        for each in private:
+            PrivatePackages(databases.state).check_file(
+                each.file.project, each.file.filename, each.file.sha256
+            )
+    except FileExists as error:
+        # The usual hint is for the author of a release.
+        raise FileExists(
+            f"{path} is not imported: the private package {error.message}",
+            hint="the name keeps its content in this home, even after a deletion; use another home"
+            " (DPIP_HOME). For two builds in one new home, make one snapshot of both projects",
+        ) from None
 
 
 def _remove(config: Settings, args: argparse.Namespace) -> None:
