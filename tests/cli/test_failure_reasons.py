@@ -146,6 +146,14 @@ def test_without_the_node(environ: dict[str, str], index: FixtureIndex) -> None:
     assert dpip("download", "--no-node", "demo", **environ).returncode == 0
 
 
+def test_a_lock_with_files_of_a_snapshot_is_explained() -> None:
+    report = ProxyReport()
+    report.followed, report.has_snapshots = {"lamp"}, True
+    [line] = report.lines()
+    assert line.startswith("warning: files of lamp come from a snapshot")
+    assert "repeat it on a connected machine" in line
+
+
 def test_stored_pages_are_explained_without_blaming_the_node_or_a_lock() -> None:
     report = ProxyReport()
     report.stale = {OWN_NODE}

@@ -74,7 +74,14 @@ class ProxyReport:
             found.append(f"not cached: storing a file failed: {_named({min(self.not_stored)})}")
         if self.repositories:
             found.append(f"not cached: git repositories at {_named(self.repositories)}")
-        if self.followed:
+        if self.followed and self.has_snapshots:
+            found.append(
+                f"warning: files of {_named(self.followed)} come from a snapshot or a followed"
+                " index, so dpip does not know their real URLs. A lock file that was written now"
+                " has URLs that lead nowhere on other machines: before you share it, undo the"
+                " change, and repeat it on a connected machine that uses no snapshot"
+            )
+        elif self.followed:
             found.append(
                 f"warning: files of {_named(self.followed)} come from a followed index; a lock file"
                 " with them works only after `dpip index use`, and through `dpip run`"
