@@ -35,13 +35,17 @@ def failure_reason(command: Sequence[str], began: float) -> str:
 def no_solution_reason(explanation: str, began: float) -> str:
     """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
     home = settings.load().home
-    words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", explanation)))[:100]
     try:
-        if notice := control.admin(home).get("withheld", names=",".join(words)):
-            return f"{notice['message']}; {notice['hint']}"
-        return failure_reason((), began)
+        return withheld_reason(home, explanation) or failure_reason((), began)
     except DpipError:
         return ""
+
+
+def withheld_reason(home: Path, text: str) -> str:
+    """Return why a node withholds files of a project in a text, or "". Raises DpipError."""
+    words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", text)))[:100]
+    notice = control.admin(home).get("withheld", names=",".join(words))
+    return f"{notice['message']}; {notice['hint']}" if notice else ""
 
 
 def _reasons(command: Sequence[str], began: float) -> Iterator[str]:

@@ -274,6 +274,23 @@ def test_the_cid_is_that_of_the_files_whatever_the_index(
         assert create(tmp_path / "two", *both) == one
 
 
+@pytest.mark.parametrize("index_is_named", [False, True])
+def test_a_blocked_file_is_named_as_the_reason(
+    index_is_named: bool, index: FixtureIndex, tmp_path: Path
+) -> None:
+    home, wanted = tmp_path / "home", tmp_path / "requirements.txt"
+    wanted.write_text(f"-i {index.url}\n" * index_is_named + "demo==1.1\n")
+    text = PROJECT.replace(', "source"', "")
+    project = locked_project(tmp_path / "project", text, {"UV_DEFAULT_INDEX": index.url})
+    with node(home, "--index-url", index.url):
+        assert dpip("block", "needed==2.0", "--why", "steals", DPIP_HOME=str(home)).returncode == 0
+        for place in (project / "uv.lock", wanted):
+            failed = dpip("snapshot", "create", str(place), DPIP_HOME=str(home))
+            assert failed.returncode == 1
+            assert "needed==2.0 is blocked by the owner of this node: steals" in failed.stderr
+            assert "the index has no such file" not in failed.stderr
+
+
 def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_path: Path) -> None:
     (wanted := tmp_path / "requirements.txt").write_text("demo\n")
     words, home = ("snapshot", "create", str(wanted)), tmp_path / "home"

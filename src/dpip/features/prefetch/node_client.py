@@ -18,6 +18,7 @@ from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request, get
 from dpip.base.threads import in_parallel
+from dpip.client.failure import withheld_reason
 from dpip.features.prefetch.stored_packages import (
     OWN,
 )
@@ -131,6 +132,14 @@ class PrefetchClient:
         except DpipError as error:
             return UnavailableFact("broken", in_one_line(error))
         return page
+
+    def why_withheld(self, text: str) -> str:
+        """Return why the node withholds files of a project that a text names; may be empty."""
+        with suppress(DpipError):
+            # The node answers from the stored pages.
+            self.wait_for_pages()
+            return withheld_reason(self._node.settings.home, text)
+        return ""
 
     def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
         """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""

@@ -92,6 +92,10 @@ class Planner:
         for package, page in self._pages([x for x in needs.locked if not x.is_archive], needs):
             found = page if isinstance(page, str) else _choose(package, page, task.target, formats)
             if isinstance(found, str):
+                # The node's page lacks what rules withhold, so the index may well have the file.
+                has_page = not isinstance(page, str)
+                if has_page and self._node and (why := self._node.why_withheld(package.name)):
+                    found = f"no such file is offered for Python {task.target.python}; {why}"
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {found}")
             else:
                 plan.files.add(found)
@@ -360,6 +364,8 @@ class Planner:
                 solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
             except DpipError as error:
                 solved = in_one_line(error)
+            if isinstance(solved, str) and self._node and (why := self._node.why_withheld(solved)):
+                solved = f"{solved.removesuffix('.')}; {why}"
             self._solved[key] = solved
         return self._solved[key]
 
