@@ -35,6 +35,7 @@ pytestmark = pytest.mark.process
 
 GUIDE = (ROOT / "docs" / "how-to" / "events.md").read_text("utf-8")
 (PROGRAM,) = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
+(CONFIG,) = re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)
 
 
 @pytest.fixture
@@ -83,10 +84,14 @@ def bot(office: AnyNode, python: str, program: str, **environ: str) -> Iterator[
     folder = office.home.parent / "bot"
     folder.mkdir()
     (folder / "bot.py").write_text(program, "utf-8")
-    (folder / "config.yaml").write_text("poller: {polling_interval: 1}", "utf-8")
     # Not the URL in the node's profile, which has 127.0.0.1.
     url = office.url.replace("127.0.0.1", "localhost")
-    environ |= {"NODE_RID": rid(office.url), "NODE_URL": f"{url}/koi-net"}
+    config = (
+        CONFIG.replace("orn:koi-net.node:office+9c1e…", rid(office.url))
+        .replace("http://127.0.0.1:4747", url)
+        .replace("polling_interval: 5", "polling_interval: 1")
+    )
+    (folder / "config.yaml").write_text(config, "utf-8")
     with (
         (folder / "output").open("w") as output,
         subprocess.Popen(
@@ -128,6 +133,10 @@ def cause_public_events(office: AnyNode, index: FixtureIndex, printed: Callable[
     assert "new release: flask 3.1.0" not in printed()
     command(office, "index", "publish")
     until(lambda: re.search(r"new head: k51\w+ /ipfs/baf", printed()))
+
+
+def test_the_bot_of_the_guide_has_about_twenty_lines() -> None:
+    assert len([line for line in PROGRAM.splitlines() if line]) <= 24
 
 
 def test_the_bot_of_the_guide_prints_all_events(office: AnyNode, index: FixtureIndex) -> None:
