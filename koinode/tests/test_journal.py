@@ -138,6 +138,24 @@ def test_a_cursor_covers_the_types_that_it_was_read_for() -> None:
     assert cursors.get(NODE, [NOTE]) == NO_CURSOR
 
 
+@pytest.mark.parametrize(
+    ("tokens", "is_kept"),
+    [
+        (["a", "a"], True),
+        (["a", ""], True),
+        (["", "a"], False),
+        (["a", "b"], False),
+        (["a", "", "a"], False),
+    ],
+)
+def test_a_new_token_deletes_the_cursors(tokens: list[str], is_kept: bool) -> None:
+    store = Store(":memory:")
+    for token in tokens:
+        Cursors(store).put(NODE, [NOTE], "a:1")
+        Cursors(store).note_token(token)
+    assert Cursors(store).get(NODE, [NOTE]) == ("a:1" if is_kept else NO_CURSOR)
+
+
 steps = st.lists(
     st.tuples(st.integers(0, 5), st.sampled_from(["put", "drop", "read", "restart"])), max_size=40
 )

@@ -18,6 +18,7 @@ to do one full comparison.
 from __future__ import annotations
 
 from datetime import datetime
+from hashlib import sha256
 from typing import TYPE_CHECKING, Any, ClassVar
 from uuid import uuid4
 
@@ -170,6 +171,17 @@ class Cursors:
         """Delete all cursors, because the types or rules of this node have changed."""
         with self._store.change() as connection:
             connection.execute("DELETE FROM cursor")
+
+    def note_token(self, token: str) -> None:
+        """Delete all cursors if the token is new: they may be past objects that were hidden.
+
+        Only a hash is stored. Without a token they stay, or hidden objects would count as deleted.
+        """
+        digest = sha256(token.encode()).hexdigest()
+        with self._store.change() as connection:
+            if token and self._store.row("SELECT value FROM meta WHERE key='token'") != (digest,):
+                self.clear()
+            connection.execute("REPLACE INTO meta VALUES ('token', ?)", (digest,))
 
 
 def _texts(types: Iterable[RIDType]) -> set[str]:

@@ -130,6 +130,7 @@ class NodeInterface:
             network.name_first_contact(first_contact)
         if first_contact_token and (contact := self.network.contact) is not None:
             self.network.caller.log_in(contact.url, contact.rid, first_contact_token)
+        self.network.cursors.note_token(first_contact_token or "")
         self.store = self.network.store
         self.graph = self.network.graph
         self.envelopes = self.network.envelopes

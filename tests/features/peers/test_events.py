@@ -82,7 +82,7 @@ def wait_for_queues(office: AnyNode) -> None:
 def bot(office: AnyNode, python: str, program: str, **environ: str) -> Iterator[Callable[[], str]]:
     """Run a program as the guide says; yield a function that returns its output so far."""
     folder = office.home.parent / "bot"
-    folder.mkdir()
+    folder.mkdir(exist_ok=True)
     (folder / "bot.py").write_text(program, "utf-8")
     # Not the URL in the node's profile, which has 127.0.0.1.
     url = office.url.replace("127.0.0.1", "localhost")
@@ -91,7 +91,8 @@ def bot(office: AnyNode, python: str, program: str, **environ: str) -> Iterator[
         .replace("http://127.0.0.1:4747", url)
         .replace("polling_interval: 5", "polling_interval: 1")
     )
-    (folder / "config.yaml").write_text(config, "utf-8")
+    if not (folder / "config.yaml").exists():
+        (folder / "config.yaml").write_text(config, "utf-8")
     with (
         (folder / "output").open("w") as output,
         subprocess.Popen(
@@ -151,6 +152,21 @@ def test_the_bot_of_the_guide_prints_all_events(office: AnyNode, index: FixtureI
             "acme-tool 0.9",
             "acme-tool 1.0",
         ]
+
+
+def test_a_bot_that_gets_a_token_later_catches_up(office: AnyNode) -> None:
+    with subscriber(office, "other"):  # a node without peers creates no news
+        upload(office, "acme-tool", "1.0")
+        until(lambda: "orn:pypi.private:acme-tool/1.0" in stored(office))
+    wait_for_queues(office)
+    with bot(office, sys.executable, PROGRAM) as printed:
+        until(lambda: "block: marker" in printed())
+        assert "acme" not in printed()
+    token = new_token(office)
+    with bot(office, sys.executable, PROGRAM, FIRST_CONTACT_TOKEN=token) as printed:
+        until(lambda: "private release: acme-tool 1.0\n" in printed())
+    files = [each for each in (office.home.parent / "bot").rglob("*") if each.is_file()]
+    assert not any(token.encode() in each.read_bytes() for each in files)
 
 
 @pytest.mark.full
