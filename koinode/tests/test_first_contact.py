@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from tests.schedules import Machine
-from tests.sensors import COORDINATOR, PROCESSOR, SENSOR, Sensors
+from tests.sensors import COORDINATOR, NOTE_1, PROCESSOR, SENSOR, Sensors
 
 from koinode.network.contact import ANSWER_SECONDS
 from koinode.responder import Responder
@@ -50,6 +50,27 @@ def test_neighbor_gets_no_second_introduction(
         restart(network, PROCESSOR, f"http://{host}/koi-net")
         network.run(int(2 * ANSWER_SECONDS))
         assert "introduc" not in caplog.text
+
+
+@pytest.mark.parametrize("polls", [False, True], ids=["full", "partial"])
+def test_configured_url_is_used_instead_of_the_one_in_the_profile(
+    tmp_path: Path, polls: bool
+) -> None:
+    """A node may not know the address at which other machines reach it."""
+    with Sensors(tmp_path) as network:
+        network.machines.append(Machine(writes=True, subscribes=False, coordinates=True))
+        provider = network.add()
+        network.network.join("alias", Responder(provider))
+        network.network.leave("node3")
+        contact = f"{provider.identity.rid}@http://alias/koi-net"
+        network.machines.append(
+            Machine(writes=False, subscribes=True, polls=polls, first_contact=contact)
+        )
+        subscriber = network.add()
+        network.run(10)
+        network.publish(3, NOTE_1, {"text": "new"})
+        network.run(5)
+        assert subscriber.cache.read(NOTE_1)
 
 
 def test_introduction_is_repeated_if_the_contact_loses_it(

@@ -128,9 +128,10 @@ class NodeInterface:
         )
         if network and first_contact is not None and network.contact is None:
             network.name_first_contact(first_contact)
-        if first_contact_token and (contact := self.network.contact) is not None:
-            self.network.caller.log_in(contact.url, contact.rid, first_contact_token)
-        self.network.cursors.note_token(first_contact_token or "")
+        token = first_contact_token or ""
+        if (contact := self.network.contact) is not None:
+            self.network.caller.name_first_contact(contact.url, contact.rid, token)
+        self.network.cursors.note_token(token)
         self.store = self.network.store
         self.graph = self.network.graph
         self.envelopes = self.network.envelopes

@@ -260,7 +260,7 @@ def test_private_news_needs_a_token_in_each_request(office: AnyNode, end: str) -
         with pytest.raises(UnusableAnswer, match="401"):
             answers(reader, office, guessed)
         # Nor do the events that are waiting for it come if it leaves the token out.
-        reader.network.caller._login = None
+        reader.network.caller._contact = None
         for answer in answers(reader, office, guessed):
             assert "lamp==1.2" in answer
             assert "acme" not in answer

@@ -60,7 +60,7 @@ class Endpoint:
     signed: bool = False
 
 
-class _Login(NamedTuple):
+class _FirstContact(NamedTuple):
     url: str
     node: KoiNetNode | None
     token: str
@@ -88,11 +88,11 @@ class Caller:
         self.timeout = timeout
         self.on_replaced: Callable[[str], None] = lambda _: None
         """Called with the URL when a different node responds there."""
-        self._login: _Login | None = None
+        self._contact: _FirstContact | None = None
 
-    def log_in(self, url: str, node: KoiNetNode | None, token: str) -> None:
-        """Send a bearer token with every request to the URL of a node, and to no other."""
-        self._login = _Login(url, node, token)
+    def name_first_contact(self, url: str, node: KoiNetNode | None, token: str) -> None:
+        """Call a node at this URL only, and send the bearer token there and nowhere else."""
+        self._contact = _FirstContact(url, node, token)
 
     def _peer(self, endpoint: Endpoint) -> Peer:
         return self.peers.record(endpoint.rid or endpoint.url)
@@ -114,9 +114,9 @@ class Caller:
         return next((node for node in found if not self.peers.is_replaced(node)), None)
 
     def _known(self, node: KoiNetNode, url: str | None) -> Endpoint:
-        if self._login is not None and node == self._login.node:
-            # Its profile may have another URL. That gets no token: a profile can be forged.
-            url = self._login.url
+        if self._contact is not None and node == self._contact.node:
+            # The URL in its profile may only work on its own machine, or be forged to get a token.
+            url = self._contact.url
         profile = self.graph.get_node_profile(node)
         if profile is not None and profile.node_type == NodeType.FULL:
             url = url or profile.base_url
@@ -250,8 +250,8 @@ class Caller:
     async def post(self, endpoint: Endpoint, path: str, body: bytes, headers: Any = None) -> Answer:
         """Send an encoded body; raise UnusableAnswer unless the status is 200."""
         sent = {"Content-Type": "application/json", **(headers or {})}
-        if self._login is not None and endpoint.url == self._login.url:
-            sent["Authorization"] = f"Bearer {self._login.token}"
+        if self._contact is not None and self._contact.token and endpoint.url == self._contact.url:
+            sent["Authorization"] = f"Bearer {self._contact.token}"
         answer = await self.transport.send(endpoint.url + path, body, sent, self.timeout)
         if answer.status != 200:
             self.peers.remove(endpoint.url)
