@@ -52,6 +52,14 @@ def configure(root: Path, text: str) -> Path:
         (koi_net("first_contact: {url: hub}"), "koi_net.first_contact.url: "),
         (koi_net("first_contact: {rid: hub, url: 'http://a'}"), "koi_net.first_contact.rid: "),
         (koi_net(f"first_contact: {{rid: '{HUB}'}}"), "koi_net.first_contact: url is required"),
+        (
+            koi_net(f"first_contact: {{rid: '{HUB[:-1]}', url: 'http://a'}}"),
+            f"koi_net.first_contact: {HUB[:-1]} is shortened or mistyped",
+        ),
+        (
+            koi_net(f"first_contact: '{HUB[:-60]}…@http://a'"),
+            f"koi_net.first_contact: {HUB[:-60]}… is shortened or mistyped",
+        ),
         (koi_net("rid_types_of_interest: [orn]"), "koi_net.rid_types_of_interest.0: "),
         (koi_net("allow_unsigned: perhaps"), "koi_net.allow_unsigned: "),
         (koi_net("successors: {old: []}"), "koi_net.successors.old: "),

@@ -8,7 +8,8 @@ import pytest
 from tests.schedules import Machine
 from tests.sensors import COORDINATOR, NOTE_1, PROCESSOR, SENSOR, Sensors
 
-from koinode.network.contact import ANSWER_SECONDS
+from koinode import KoiNetNode
+from koinode.network.contact import ANSWER_SECONDS, Contact
 from koinode.responder import Responder
 
 if TYPE_CHECKING:
@@ -71,6 +72,18 @@ def test_configured_url_is_used_instead_of_the_one_in_the_profile(
         network.publish(3, NOTE_1, {"text": "new"})
         network.run(5)
         assert subscriber.cache.read(NOTE_1)
+
+
+def test_rid_of_protocol_1_0_is_accepted() -> None:
+    rid = KoiNetNode.generate("old")
+    assert Contact.parse(f"{rid}@http://old/koi-net").rid == rid
+
+
+def test_wrong_rid_is_named(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    wrong = KoiNetNode("node0", "0" * 64)
+    with Sensors(tmp_path) as network:
+        restart(network, PROCESSOR, f"{wrong}@http://node0/koi-net")
+        assert f"the node there is not {wrong}" in caplog.text
 
 
 def test_introduction_is_repeated_if_the_contact_loses_it(

@@ -123,6 +123,8 @@ class NodeContact(BaseModel):
     def _check_complete(self) -> Self:
         if self.rid is not None and not self.url:
             raise ValueError("url is required with rid")
+        if self.rid is not None:
+            Contact.parse(f"{self.rid}@{self.url}")
         return self
 
 

@@ -256,10 +256,11 @@ class Caller:
         if answer.status != 200:
             self.peers.remove(endpoint.url)
             code = _error_code(answer.body)
+            text = f"{endpoint.url}{path} answered {answer.status} {code}".rstrip()
             if code == ErrorType.InvalidTarget and endpoint.rid is not None:
                 self._peer(endpoint).state = PeerState.REPLACED
                 self.on_replaced(endpoint.url)
-            text = f"{endpoint.url}{path} answered {answer.status} {code}".rstrip()
+                text += f": the node there is not {endpoint.rid}"
             raise UnusableAnswer(text, status=answer.status, code=code)
         peer = self.peers.get(endpoint.rid) if endpoint.rid is not None else None
         if peer is not None and peer.state is PeerState.REPLACED:
