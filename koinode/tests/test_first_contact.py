@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
+from uuid import UUID
 
 import pytest
 from tests.schedules import Machine
@@ -74,8 +75,8 @@ def test_configured_url_is_used_instead_of_the_one_in_the_profile(
         assert subscriber.cache.read(NOTE_1)
 
 
-def test_rid_of_protocol_1_0_is_accepted() -> None:
-    rid = KoiNetNode.generate("old")
+@pytest.mark.parametrize("rid", [KoiNetNode("old", str(UUID(int=1))), KoiNetNode("old", "main")])
+def test_rid_of_protocol_1_0_is_accepted(rid: KoiNetNode) -> None:
     assert Contact.parse(f"{rid}@http://old/koi-net").rid == rid
 
 

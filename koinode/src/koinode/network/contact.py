@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -27,7 +26,7 @@ FIRST_PAUSE = 0.5
 MAX_PAUSE = 60.0
 ANSWER_SECONDS = 3 * INTRODUCTION_SECONDS
 """How long the first contact has to answer the first introduction; the time doubles after that."""
-_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_UUID_LENGTH = 36
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +45,9 @@ class Contact:
         rid = RID.from_string(name or text)
         if not isinstance(rid, KoiNetNode) or "://" not in url:
             raise InvalidRid(f"the first contact must be URL or RID@URL, not {text!r}")
-        # Any other id would be taken for that of a node without a key, as in protocol 1.0.
-        if not (rid.names_key or _UUID.fullmatch(rid.id)):
+        # In protocol 1.0, a node has no key, and its id is a UUID or a word of its owner's choice.
+        # A damaged hash of a key would be taken for that, and fail later for a misleading reason.
+        if not rid.names_key and (len(rid.id) > _UUID_LENGTH or rid.id.endswith(("…", "..."))):
             raise InvalidRid(
                 f"{rid} is shortened or mistyped: expected 64 characters 0-9 and a-f after the '+'"
             )
