@@ -77,6 +77,18 @@ def test_declared_type_parses_its_reference() -> None:
     assert (rid.channel, rid.number) == ("a", "1")
 
 
+def test_subclass_with_the_type_of_its_parent_keeps_its_methods() -> None:
+    class Document(ORN):
+        namespace = "test.document"
+
+    class Titled(Document):
+        def title(self) -> str:
+            return self.reference.title()
+
+    assert Titled("notes").title() == "Notes"
+    assert RID.from_string("orn:test.document:notes") == Titled("notes")
+
+
 def test_rejected_reference_raises_invalid_rid() -> None:
     class Strict(ORN):
         namespace = "test.strict"

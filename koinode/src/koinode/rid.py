@@ -40,7 +40,7 @@ class RIDType(type):
     def __new__(
         mcs, name: str, bases: tuple[type, ...], body: dict[str, Any], *, declare: bool = True
     ) -> RIDType:
-        """Create a class; later declarations of the same type string return the first class."""
+        """Create a class; later declarations of its type string usually return the first."""
         cls = super().__new__(mcs, name, bases, body)
         text = type_string(cls.scheme, cls.namespace)
         cls.text = text
@@ -48,7 +48,8 @@ class RIDType(type):
             known = _declared.setdefault(text, cls)
             RID.from_string.cache_clear()
             # `super()` only works in the class in which the method was defined.
-            return cls if "__classcell__" in body else known
+            # A subclass that keeps the type of its parent is there for its own methods.
+            return cls if "__classcell__" in body or issubclass(cls, known) else known
         return cls
 
     @classmethod
