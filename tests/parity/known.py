@@ -34,6 +34,14 @@ KNOWN: list[Known] = [
         lambda case: case.has(server="dpip", tool="pdm", login="keyring"),
         scenarios="node-with-keyring-of-pdm",
     ),
+    Known(
+        "a stored page of --find-links has no metadata files, so pip reads the wheels, and adds"
+        " their hashes to its report",
+        lambda case: case.has(
+            tool="pip", role="find-links", hash="none", metadata="yes", state="outage offline"
+        ),
+        kind="lock",
+    ),
 ]
 
 
