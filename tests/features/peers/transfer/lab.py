@@ -35,10 +35,10 @@ PIECE = 2**16
 LIAR = """
 import io, runpy
 from dpip.features.peers.transfer import server
-honest = server._send_piece
-def lie(scope, send, file, holding, is_local):
-    return honest(scope, send, io.BytesIO(bytes(holding[1])), holding, is_local=False)
-server._send_piece = lie
+honest = server._piece
+def lie(request, file, holding, is_local):
+    return honest(request, io.BytesIO(bytes(holding[1])), holding, is_local=False)
+server._piece = lie
 runpy.run_module("dpip", run_name="__main__")
 """
 
