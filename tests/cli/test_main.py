@@ -18,7 +18,8 @@ from dpip.cli.commands import pip
 
 pytestmark = pytest.mark.process
 
-SLOW_MODULES = "ast configparser dataclasses datetime http.client platformdirs sqlite3 ssl tomllib"
+SLOW_MODULES = """ast base64 configparser dataclasses datetime http.client netrc platformdirs shutil
+sqlite3 ssl tomllib"""
 
 
 def test_version(capsys: pytest.CaptureFixture[str]) -> None:

@@ -18,12 +18,10 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import threading
 import time
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
@@ -187,7 +185,7 @@ def _in_folder_below(
             parent.mkdir(0o700, parents=True, exist_ok=True)
             _remove_abandoned(parent)
         (folder := parent / f"dpip-{os.urandom(8).hex()}").mkdir(0o700)
-        stack.callback(partial(shutil.rmtree, folder, ignore_errors=True))
+        stack.callback(_remove, folder)
         # The lock shows `_remove_abandoned` of other commands that this proxy still runs.
         stack.callback(try_lock(folder / _IN_USE))
         # If `prepare` fails, the stack removes the folder. Otherwise the caller does, later.
@@ -202,7 +200,15 @@ def _remove_abandoned(parent: Path) -> None:
             if folder.stat().st_mtime < time.time() - DAY:
                 # Lock and release it. If its proxy still runs, that raises, and it stays.
                 try_lock(folder / _IN_USE)()
-                shutil.rmtree(folder)
+                _remove(folder)
+
+
+def _remove(folder: Path) -> None:
+    """Remove the folder of a proxy, which has only files. `shutil` would take longer to import."""
+    with contextlib.suppress(OSError):
+        for file in folder.iterdir():
+            file.unlink(missing_ok=True)
+        folder.rmdir()
 
 
 def _trusted(variable: str, own: str, certificate: Path) -> bytes:

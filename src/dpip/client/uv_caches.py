@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 from hashlib import blake2b
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -101,6 +100,8 @@ def known_caches(home: Path) -> list[KnownCache]:
 
 def forget_caches(home: Path) -> None:
     """Make the node leave all caches alone."""
+    import shutil  # noqa: PLC0415 - slow, and each install would wait for it
+
     for folder in _records(home):
         shutil.rmtree(folder, ignore_errors=True)
 
