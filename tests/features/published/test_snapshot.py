@@ -314,6 +314,15 @@ FORGED = {
 }
 
 
+def test_a_wheel_without_readable_metadata_has_no_metadata_file(
+    use: Use, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    forged = b"Name: lamp\nRequires-Dist: oil\n"
+    monkeypatch.setattr("dpip.features.published.snapshot.read_metadata", lambda *_: forged)
+    export(tmp_path / "a.car", [Archive(LAMP.filename, b"no zip file")])
+    assert f"{LAMP.filename}.metadata does not match" in use(tmp_path / "a.car", code=1)
+
+
 @pytest.mark.parametrize("kind", FORGED)
 def test_a_snapshot_has_only_what_is_shown(kind: str, use: Use, tmp_path: Path) -> None:
     name, old, new = FORGED[kind]

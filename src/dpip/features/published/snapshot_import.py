@@ -252,7 +252,8 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
             if digest.hexdigest() != each.file.sha256:
                 raise UpstreamInvalid("its SHA-256 differs from that on its page")
         # Installers take the dependencies from the metadata file, and not from the wheel.
-        if each.metadata is not None and (own := read_metadata(each.path, each.file.filename)):
+        if each.metadata is not None:
+            own = read_metadata(each.path, each.file.filename)
             name = f"{each.file.project}/{each.file.filename}.metadata"
             with _blaming(path, name):
                 _check_content(path, name, index.blocks, each.metadata, own)
