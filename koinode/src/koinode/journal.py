@@ -178,8 +178,10 @@ class Cursors:
         Only a hash is stored. Without a token they stay, or hidden objects would count as deleted.
         """
         digest = sha256(token.encode()).hexdigest()
+        if self._store.row("SELECT value FROM meta WHERE key='token'") == (digest,):
+            return  # the usual start, which must also work on a full disk
         with self._store.change() as connection:
-            if token and self._store.row("SELECT value FROM meta WHERE key='token'") != (digest,):
+            if token:
                 self.clear()
             connection.execute("REPLACE INTO meta VALUES ('token', ?)", (digest,))
 
