@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, TypeGuard, runtime_checkable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -40,6 +40,12 @@ class FilteringFetcher(Protocol):
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page stored with this validator was filtered by the current rules."""
         ...
+
+
+def is_filtering(source: object) -> TypeGuard[FilteringFetcher]:
+    """Return whether a source of pages is a FilteringFetcher."""
+    # Each request for a page asks this. `isinstance` would inspect the protocol anew every time.
+    return issubclass(type(source), FilteringFetcher)
 
 
 class FileFetcher(Protocol):

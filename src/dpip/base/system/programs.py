@@ -28,7 +28,10 @@ def find_program(name: str | os.PathLike[str], path: str | None = None) -> str |
     else:
         # As `shutil.which` does. That module loads three compression libraries, and each install
         # would wait for them.
-        name, folders = os.fspath(name), os.environ.get("PATH", os.defpath) if path is None else path
+        name, folders = (
+            os.fspath(name),
+            os.environ.get("PATH", os.defpath) if path is None else path,
+        )
         places = [""] if os.path.dirname(name) else folders.split(os.pathsep) if folders else []
         files = (os.path.join(place, name) for place in places)
         return next((f for f in files if os.path.isfile(f) and os.access(f, os.X_OK)), None)

@@ -38,7 +38,7 @@ from dpip.cache.pages.freshness import (
     retry_after,
 )
 from dpip.cache.pages.storing import store_page
-from dpip.cache.protocols import FilteringFetcher
+from dpip.cache.protocols import is_filtering
 from dpip.simple.client import decoded
 from dpip.simple.model import ProjectEntry
 from dpip.simple.page import Page, PageRequest, PageResponse
@@ -526,7 +526,7 @@ class PageCache:
         Raises UpstreamUnavailable if the page is older than the stored one, or filtered out.
         """
         await self._writes.finish(name)
-        if isinstance(source := self.client.source, FilteringFetcher):
+        if is_filtering(source := self.client.source):
             try:
                 fetched = await source.filter_page(name, fetched)
             except ProjectNotFound as error:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.cache.protocols import FilteringFetcher
+from dpip.cache.protocols import is_filtering
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 
 if TYPE_CHECKING:
@@ -121,7 +121,7 @@ class NodeClient(PageClient):
 
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page with this validator was stored under the present mirror rules."""
-        return not isinstance(self.source, FilteringFetcher) or self.source.is_current(etag)
+        return not is_filtering(self.source) or self.source.is_current(etag)
 
 
 class ConfiguredClient(NodeClient):

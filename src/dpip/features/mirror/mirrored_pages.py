@@ -10,7 +10,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.cache.protocols import FilteringFetcher
+from dpip.cache.protocols import is_filtering
 from dpip.features.mirror.mirror import LiveScope
 from dpip.features.mirror.rules.filtered_source import (
     FilteredPages,
@@ -43,6 +43,7 @@ class MirroredPages:
     ) -> None:
         self._upstream = upstream
         self._home = home
+        self._rules_file = Home(home).mirror_config
         self._catalog = catalog
         self._read_metadata = read_metadata
         self._selected: FilteredPages | None = None
@@ -58,15 +59,13 @@ class MirroredPages:
     async def filter_page(self, name: str, page: Fetched) -> Fetched:
         """Apply the rules to a page from another source, such as a peer."""
         source = self._source()
-        return (
-            await source.filter_page(name, page) if isinstance(source, FilteringFetcher) else page
-        )
+        return await source.filter_page(name, page) if is_filtering(source) else page
 
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page was stored with the current rules, or without rules."""
         try:
             source = self._source()
-            if isinstance(source, FilteringFetcher):
+            if is_filtering(source):
                 return source.is_current(etag)
         except DpipError as error:
             # With invalid rules, stored pages are served unchanged.
@@ -79,7 +78,7 @@ class MirroredPages:
         return self._source().projects()
 
     def _source(self) -> PageFetcher:
-        if not Home(self._home).mirror_config.is_file():
+        if not self._rules_file.is_file():
             return self._upstream
         if self._selected is None:
             self._selected = self._select()

@@ -35,7 +35,7 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.system.files import write_atomically
 from dpip.cache.files.fetchers import FilesByUrl
-from dpip.cache.protocols import FilteringFetcher
+from dpip.cache.protocols import is_filtering
 from dpip.features.published.subscribed import SCHEME, NoHead
 from dpip.simple.client import Fetched
 from dpip.simple.model import Project, versions_of
@@ -252,7 +252,7 @@ class MergedPages:
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
         """Treat a page from a peer like one from upstream."""
-        if isinstance(self._upstream, FilteringFetcher):
+        if is_filtering(self._upstream):
             fetched = await self._upstream.filter_page(name, fetched)
         return await self._merged(name, await self._listing_in_time(name), fetched)
 
@@ -260,7 +260,7 @@ class MergedPages:
         """Return whether upstream's part of a page was filtered by the current rules."""
         if etag and etag.startswith(_MERGED):
             etag = _upstream_etag(etag)
-        return not isinstance(self._upstream, FilteringFetcher) or self._upstream.is_current(etag)
+        return not is_filtering(self._upstream) or self._upstream.is_current(etag)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the names of both sides; a name may appear twice."""

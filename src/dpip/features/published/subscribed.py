@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote
 
 from msgspec import structs
 
-from dpip.cache.protocols import FilteringFetcher
+from dpip.cache.protocols import is_filtering
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.ipfs import RAW, unixfs
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
@@ -339,14 +339,12 @@ class OrderedIndexes:
                 with contextlib.suppress(UpstreamInvalid):
                     await source.fetch(name)
                 raise UpstreamUnavailable(f"{name!r} comes from a closed index")
-        return (
-            await last.filter_page(name, fetched) if isinstance(last, FilteringFetcher) else fetched
-        )
+        return await last.filter_page(name, fetched) if is_filtering(last) else fetched
 
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page was filtered by upstream's current rules."""
         last = self._sources[-1]
-        return last.is_current(etag) if isinstance(last, FilteringFetcher) else True
+        return last.is_current(etag) if is_filtering(last) else True
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the names of all indexes; a name may appear several times."""
