@@ -40,6 +40,7 @@ KNOWN: list[Known] = [
         lambda case: case.has(
             tool="pip", role="find-links", hash="none", metadata="yes", state="outage offline"
         ),
+        scenarios="link-page-without-hashes-in-an-outage",
         kind="lock",
     ),
 ]

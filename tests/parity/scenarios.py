@@ -308,6 +308,11 @@ def node_with_keyring_of_pdm(side: Side) -> str:
 # Files without a SHA-256.
 
 
+@scenario(role="find-links", hash="none", metadata="yes", state="outage")
+def link_page_without_hashes_in_an_outage(side: Side) -> str:
+    return combination(side)
+
+
 @scenario(hash="md5")
 def file_replaced_with_new_md5(side: Side) -> str:
     side.prepare(side.command())
