@@ -200,7 +200,10 @@ def _remove_abandoned(parent: Path) -> None:
             if folder.stat().st_mtime < time.time() - DAY:
                 # Lock and release it. If its proxy still runs, that raises, and it stays.
                 try_lock(folder / _IN_USE)()
-                _remove(folder)
+                # Unlike `_remove`, this follows no link: the folder is not this command's own.
+                import shutil  # noqa: PLC0415 - slow, and rarely needed
+
+                shutil.rmtree(folder)
 
 
 def _remove(folder: Path) -> None:
