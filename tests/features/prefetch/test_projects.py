@@ -275,6 +275,29 @@ def test_the_pythons_of_a_project(
     assert Pythons(environ).candidates(tmp_path / "app/file", tool) == expected
 
 
+@pytest.mark.process
+@pytest.mark.skipif(os.name == "nt", reason="the Pythons are shell scripts")
+@pytest.mark.parametrize(
+    ("tool", "lowest", "expected"),
+    [
+        ("uv", "3.8", ["3.21.2", "3.22.3"]),
+        ("uv", "3.22", ["3.22.3"]),
+        ("uv", "3.23", ["3.23.4"]),
+        ("pip", "3.8", ["3.23.4"]),
+    ],
+)
+def test_uv_takes_a_python_of_any_name_from_the_first_folder_of_path(
+    tmp_path: Path, tool: str, lowest: str, expected: list[str]
+) -> None:
+    fake_python(tmp_path / "local/python3.21", "3.21.2")
+    fake_python(tmp_path / "local/python3.22", "3.22.3")
+    fake_python(tmp_path / "system/python3", "3.23.4")
+    write(tmp_path / "app/pyproject.toml", LOWER_BOUND.format(lowest))
+    environ = dict.fromkeys(("PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"), str(tmp_path / "none"))
+    environ["PATH"] = os.pathsep.join([str(tmp_path / "local"), str(tmp_path / "system")])
+    assert Pythons(environ).candidates(tmp_path / "app/file", tool) == expected
+
+
 def test_uv_prefers_the_python_that_it_has_installed(tmp_path: Path) -> None:
     for version in ("3.9.1", "3.21.0"):
         write(tmp_path / f"cpython-{version}-linux-x86_64-gnu/bin/python3")

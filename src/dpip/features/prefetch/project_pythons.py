@@ -37,6 +37,7 @@ _IN_ENVIRONMENT = rf"(?m)^version(?:_info)?\s*=\s*{_VERSION}"
 _IN_VERSION_FILE = rf"(?m)^(?:cpython[-@])?{_VERSION}"
 _IN_PIPFILE = rf"(?m)^python(?:_full)?_version\s*=\s*[\"']{_VERSION}"
 _LOWER_BOUND = rf"(?:>=|[=~]=)\s*{_VERSION}"
+_NAMES_WITH_VERSION = tuple(f"python3.{number}" for number in range(6, 30))
 _PRINT_VERSION = "import sys; print('%d.%d.%d' % sys.version_info[:3])"
 
 
@@ -74,15 +75,14 @@ class Pythons:
         if tool == "pipenv" and named:
             return [named]
         allowed = _requires_python(folder)
-        usual = [self._first_on_path]
         if tool == "uv":
-            usual += [each for each in self._managed if each in allowed][:1]
+            managed = [each for each in self._managed if each in allowed]
+            usual = [*self._first_on_path_for_uv(allowed), *managed[:1]]
+        else:
+            usual = [self._first_on_path]
         # For the other tools, .python-version counts only through pyenv, which then has it.
         usual += [named] if named and self.program(named) else []
         fitting = [each for each in usual if each and each in allowed]
-        if tool == "uv" and not fitting:
-            # It does not look into the folders of pyenv.
-            fitting = [each for each in self._on_path if each in allowed]
         fitting = fitting or [each for each in self._installed if each in allowed]
         lowest = re.search(_LOWER_BOUND, str(allowed))
         return _one_for_each_minor(fitting or [lowest[1] if lowest else current_target().python])
@@ -117,6 +117,18 @@ class Pythons:
         found = self._which("python3") or self._which("python")
         return self._version_of(Path(found)) if found else ""
 
+    def _first_on_path_for_uv(self, allowed: SpecifierSet) -> list[str]:
+        """Return the allowed versions in the first folder of PATH that has any.
+
+        uv tries all names in a folder before the next one, so ~/.local/bin/python3.13 wins over
+        /usr/bin/python3. Among names with a version, its order is that of the file system.
+        """
+        for folder in self._path.split(os.pathsep):
+            for names in (("python3", "python"), _NAMES_WITH_VERSION):
+                if found := [each for each in self._versions_of(names, folder) if each in allowed]:
+                    return found
+        return []
+
     @cached_property
     def _managed(self) -> list[str]:
         """The versions that uv has installed, the newest first."""
@@ -124,14 +136,15 @@ class Pythons:
         return self._in_folder(Path(self._environ.get("UV_PYTHON_INSTALL_DIR") or default))
 
     @cached_property
-    def _on_path(self) -> list[str]:
-        programs = filter(None, (self._which(f"python3.{number}") for number in range(6, 30)))
-        return [found for each in programs if (found := self._version_of(Path(each)))]
-
-    @cached_property
     def _installed(self) -> list[str]:
         pyenv = self._in_folder(Path(self._environ.get("PYENV_ROOT") or "~/.pyenv", "versions"))
-        return [each for each in (self._active, *self._managed, *self._on_path, *pyenv) if each]
+        on_path = self._versions_of(_NAMES_WITH_VERSION, self._path)
+        return [each for each in (self._active, *self._managed, *on_path, *pyenv) if each]
+
+    def _versions_of(self, names: Iterable[str], path: str) -> list[str]:
+        """Return the versions of the programs with these names on a search path, if they run."""
+        programs = filter(None, (find_program(name, path=path) for name in names))
+        return [found for each in programs if (found := self._version_of(Path(each)))]
 
     def _in_folder(self, parent: Path) -> list[str]:
         """Return the versions in a folder of uv or pyenv, which has them in its names."""
