@@ -139,6 +139,9 @@ class Fuzzer:
                 for packet in self.packets(data):
                     writer.write(packet)
                     await asyncio.sleep(0)
+                    if writer.is_closing():
+                        # The server has sent us away. uvloop refuses to write any more.
+                        raise ConnectionResetError
                 if self.random.random() < 0.1:
                     return None  # leaves without a word
                 writer.write_eof()
