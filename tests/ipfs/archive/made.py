@@ -6,14 +6,27 @@ import gzip
 import hashlib
 import io
 import tarfile
+import tracemalloc
 import zipfile
 from collections.abc import Callable, Mapping
 
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.recipes.exporter import rebuild
 from dpip.ipfs.recipes.importer import ImportResult, take_apart
+from dpip.ipfs.recipes.parallel import threads
 
 Files = Mapping[str, bytes]
+
+
+def stop_tracing() -> None:
+    """Stop tracemalloc once the threads that work on archives have ended.
+
+    They finish their members after an archive was refused. Python 3.11 can crash if tracing
+    stops while zlib allocates memory in another thread.
+    """
+    threads().shutdown()
+    threads.cache_clear()
+    tracemalloc.stop()
 
 
 def text(seed: int, size: int = 20_000) -> bytes:

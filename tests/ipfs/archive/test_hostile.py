@@ -32,7 +32,7 @@ def test_zip_bomb_exceeds_the_budget() -> None:
     tracemalloc.start()
     refused(out.getvalue(), "far more")
     peak = tracemalloc.get_traced_memory()[1]
-    tracemalloc.stop()
+    made.stop_tracing()
     assert peak < 80 * 2**20
 
 

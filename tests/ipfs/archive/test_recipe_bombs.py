@@ -7,6 +7,7 @@ import tracemalloc
 from collections.abc import Callable
 
 import pytest
+from tests.ipfs.archive.made import stop_tracing
 
 from dpip.ipfs.archive import spool
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
@@ -153,7 +154,7 @@ def test_recipe_bomb_is_aborted(
             rebuild(bomb.store.get, root, lambda _: None)
         assert written + tracemalloc.get_traced_memory()[1] < MOST
     finally:
-        tracemalloc.stop()
+        stop_tracing()
 
 
 def test_recipe_with_wrong_size_is_rejected() -> None:
