@@ -27,7 +27,8 @@ class PublicProject(NamedTuple):
 
 
 APPLICATIONS = {
-    "web-service": "fastapi[standard] sqlalchemy alembic psycopg[binary] celery redis boto3",
+    "web-service": "fastapi[standard] sqlalchemy boto3 pandas pytest",
+    "celery-service": "fastapi[standard] sqlalchemy alembic psycopg[binary] celery redis boto3",
     "jupyter": "jupyterlab scikit-learn pandas",
     "wagtail": "wagtail",
     "mkdocs-material": "mkdocs-material",
