@@ -23,10 +23,10 @@ ROOT = Path(__file__).parent.parent
 PAGE = ROOT / "docs" / "benchmarks.md"
 CHART = ROOT / "docs" / "images" / "installs.svg"
 _TABLE = re.compile(r"<!-- (benchmarks\.(\w+).*?) -->\n(.*?)<!-- end -->", re.DOTALL)
-_RATIO = re.compile(r"(?m)^\| \S+ \| `(.+)`, (\w+ node) \| [^|]+ \| ([\d.]+) \|")
+_RATIO = re.compile(r"(?m)^\| (\S+) \| `(.+)`, (\w+ node) \| [^|]+ \| ([\d.]+) \|")
 _IN_KOINODE = {"koi"}
 _COLOURS = {"cold node": "#8a97a8", "warm node": "#2f7ed8", "no node": "#2f7ed8"}
-_LEFT, _WIDTH, _BAR = 270, 760, 16
+_LEFT, _WIDTH, _BAR = 300, 790, 16
 """Pixels: where bars begin, the whole chart, and the height of a bar."""
 
 
@@ -56,15 +56,20 @@ def _busy_share() -> float:
 
 
 def median_ratios(page: str) -> dict[str, dict[str, float]]:
-    """Return the median over all projects of each ratio of wall time, by command and state."""
-    found: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    """Return the median over all projects of each ratio of wall time, by command and state.
+
+    A project that is in several tables counts once, with its first row.
+    """
+    found: dict[str, dict[str, dict[str, float]]] = defaultdict(lambda: defaultdict(dict))
     for command, name, output in _TABLE.findall(page):
         index = "distant" if "--indexes distant" in command else "near"
         is_shown = name == "install" and "floor" not in command
-        for tool, state, ratio in _RATIO.findall(output) if is_shown else ():
-            found[f"{tool}, {index} index"][state].append(float(ratio))
+        for project, tool, state, ratio in _RATIO.findall(output) if is_shown else ():
+            plain_tool = "pip" if tool.startswith(("dpip install", "dpip download")) else "uv"
+            label = f"{tool} ÷ {plain_tool}, {index} index"
+            found[label][state].setdefault(project, float(ratio))
     return {
-        label: {state: median(ratios) for state, ratios in states.items()}
+        label: {state: median(ratios.values()) for state, ratios in states.items()}
         for label, states in found.items()
     }
 
@@ -115,7 +120,7 @@ def main() -> int:
         before, mark, rest = PAGE.read_text().partition(f"<!-- {command} -->\n")
         PAGE.write_text(before + mark + output + rest[rest.index("<!-- end -->") :])
     if ratios := median_ratios(PAGE.read_text()):
-        CHART.write_text(chart(ratios))
+        CHART.write_text(chart(ratios), "utf-8")
     sys.stderr.writelines(f"error: {command} failed\n" for command in failed)
     return 1 if failed else 0
 
