@@ -28,12 +28,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.report import Row, print_rows
+from tests.programs import bench_data_folder
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).resolve().parent.parent
-DATA = Path(os.environ.get("DPIP_BENCH_DATA") or ROOT.parent / "shared" / "bench") / "resolve"
+DATA = bench_data_folder() / "resolve"
 PEERS = Path(os.environ.get("DPIP_PEERS") or ROOT / ".peers")
 CASES = ("trio", "boto3", "tensorflow", "jupyter", "airflow")
 INTERPRETER = os.environ.get("DPIP_BENCH_PYTHON") or sys.executable

@@ -47,13 +47,18 @@ def require(name: str, *candidates: str) -> Path:
     raise AssertionError("unreachable")
 
 
+def bench_data_folder() -> Path:
+    """Return where recorded data is looked for: DPIP_BENCH_DATA, else `.bench-data`."""
+    return Path(os.environ.get("DPIP_BENCH_DATA") or ROOT / ".bench-data")
+
+
 def bench_data(part: str) -> Path:
     """Return a folder of benchmark data that is not part of the repository.
 
-    Looked for in DPIP_BENCH_DATA, else in `shared/bench` beside the repository. Absent data
-    is always a skip by name: the rules that it checks are also checked by cases in `tests/`.
+    Absent data is always a skip by name: the rules that it checks are also checked by cases in
+    `tests/`.
     """
-    base = Path(os.environ.get("DPIP_BENCH_DATA") or ROOT.parent / "shared" / "bench")
+    base = bench_data_folder()
     if not (base / part).is_dir():
         pytest.skip(f"{SKIP_PREFIX}data {part}")
     return base / part

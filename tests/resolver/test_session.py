@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import os
 import re
 from pathlib import Path
 from typing import Any
@@ -28,8 +27,7 @@ from dpip.resolver.search.result import Impossible, Solution
 
 
 def scenarios(*, universal: bool) -> list[Path]:
-    base = os.environ.get("DPIP_BENCH_DATA") or programs.ROOT.parent / "shared" / "bench"
-    found = sorted((Path(base) / "packse" / "scenarios").rglob("*.toml"))
+    found = sorted((programs.bench_data_folder() / "packse" / "scenarios").rglob("*.toml"))
     return [each for each in found if _is_universal(each) is universal] or [Path("none")]
 
 
