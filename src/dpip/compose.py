@@ -15,7 +15,6 @@ from dpip.features.mirror.layer import MirrorLayer
 from dpip.features.mirror.operations import NodeSync
 from dpip.features.peers.koi_node import KoiConnection
 from dpip.features.peers.service import PeersService, peer_graph
-from dpip.features.private.recovery import relist_uploads
 from dpip.features.private.service import PrivateService
 from dpip.features.published.service import PublishedService
 from dpip.features.team.service import TeamService, choose_team
@@ -29,9 +28,6 @@ if TYPE_CHECKING:
     from dpip.node.admin.settings import Launch
     from dpip.node.supervisor import Supervisor
     from dpip.settings import Settings
-
-RECOVERY_STEPS = [relist_uploads]
-"""What `dpip node recover` does for features."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -77,7 +77,6 @@ class Home:
     state = _Entry("state.db")
     """What cannot be fetched again, see `dpip.store.state`."""
     state_mark = _Entry("state.created")
-    recovery_mark = _Entry("state.recovering")
 
     catalog = _Entry("cache.db")
     archives = _Entry("archives")

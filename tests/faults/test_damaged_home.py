@@ -15,13 +15,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.contract.make_home import PRIVATE, RECIPE, WHOLE, fetch, fill, upload
+from tests.contract.make_home import PRIVATE, RECIPE, WHOLE, fetch, fill
 from tests.features.peers.processes import page
 from tests.features.peers.processes import rid as rid_of
 from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.errors import DpipError
+from dpip.store.backup import backup
 
 pytestmark = pytest.mark.process
 
@@ -126,26 +127,21 @@ def test_node_survives_any_single_damaged_file(
 
 @pytest.mark.full_except("unlink")
 @pytest.mark.parametrize("damage", [Path.unlink, rubbish])
-def test_a_home_without_its_state_is_refused_until_it_is_recovered(
+def test_a_home_without_its_state_is_refused_until_a_backup_is_restored(
     damage: Callable[[Path], None], used: Path, index: FixtureIndex, tmp_path: Path
 ) -> None:
+    backup(used, tmp_path / "home.tar")
     damage(used / "state.db")
     index.requests.clear()
     known = {"DPIP_HOME": str(used), "DPIP_INDEX_URL": index.url, "DPIP_PORT": "0"}
     download = ("download", "acme-tool", "-d", str(tmp_path))
     for words in (("node", "run"), ("resolve", "secret-thing"), download):
         done = dpip(*words, **known)
-        assert (done.returncode, "dpip node recover" in done.stderr) == (3, True), done.stderr
-    done = dpip("node", "recover", **known)
-    assert "uploads: 1" in done.stdout
-    assert "dpip rules route list" in done.stderr
-    assert dpip("node", "recover", **known).stdout == "Nothing to recover\n"
-    facts = json.loads((tmp_path / "facts.json").read_text())
+        assert (done.returncode, "dpip node restore" in done.stderr) == (3, True), done.stderr
+    used.rename(tmp_path / "damaged")
+    assert dpip("node", "restore", str(tmp_path / "home.tar"), **known).returncode == 0
     with node(used, "--index-url", index.url) as running:
         assert fetch(running.url, "acme-tool") == PRIVATE.content
-        with pytest.raises(urllib.error.HTTPError) as refused:
-            upload(running.url, facts["token"], wheel("acme-tool", "2.0"))
-        refused.value.close()
     assert not [one for one in index.requests if any(name in str(one) for name in NAMES)]
 
 

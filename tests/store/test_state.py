@@ -11,9 +11,7 @@ from pathlib import Path
 import pytest
 from tests.features.private.test_packages import NOW, upload
 
-from dpip.compose import RECOVERY_STEPS
 from dpip.features.private.packages import PrivatePackages
-from dpip.node import recovery
 from dpip.store.backup import backup
 from dpip.store.databases import Databases
 from dpip.store.routing_table import routes_at
@@ -72,29 +70,12 @@ def test_lost_state_is_refused_every_time(home: Path, damage: Callable[[Path], o
         backup(home, home.parent / "backup.tar")
 
 
-def test_recovery_keeps_the_readable_rows_and_the_damaged_file(home: Path) -> None:
+def test_damage_in_the_last_table_is_refused_too(home: Path) -> None:
     with (home / "state.db").open("rb+") as file:
         file.seek(-4096, os.SEEK_END)
         file.write(b"\xff" * 4096)
     with pytest.raises(StateLost):
         routes_at(home)
-    assert recovery.recover(home, RECOVERY_STEPS) == recovery.Recovered(
-        uploads=0, tokens=0, routes=1, rulings=0
-    )
-    assert routes_at(home).source_of("acme-app") == "private"
-    assert (home / "state.damaged-1.db").exists()
-
-
-def test_interrupted_recovery_is_refused(home: Path) -> None:
-    def interrupt(*_: object) -> None:
-        raise KeyboardInterrupt
-
-    (home / "state.db").unlink()
-    with pytest.raises(KeyboardInterrupt):
-        recovery.recover(home, [interrupt])
-    with pytest.raises(StateLost, match="interrupted"):
-        routes_at(home)
-    assert recovery.recover(home, RECOVERY_STEPS) is not None
 
 
 def test_a_commit_outlasts_a_power_cut(tmp_path: Path) -> None:

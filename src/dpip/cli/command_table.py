@@ -96,7 +96,7 @@ RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 NEED_KEEPER: frozenset[str] = frozenset(
     {"index", "ipfs", "mirror", "snapshot", "invite", "peers remove"}
     | {"private import", "private extend", "private give-back"}
-    | {"store pin", "store unpin", "store pins", "node backup", "node restore", "node recover"}
+    | {"store pin", "store unpin", "store pins", "node backup", "node restore"}
 )
 """Commands that a guest of a shared home refuses: it has no lasting place for what they keep."""
 

@@ -22,10 +22,10 @@ class Databases:
     The catalog is opened at its first use. Raises the errors of `State`.
     """
 
-    def __init__(self, home: Path, *, recovering: bool = False) -> None:
+    def __init__(self, home: Path) -> None:
         self.home = Home(home)
         self._opened = ExitStack()
-        self.state = self._opened.enter_context(closing(State(home, recovering=recovering)))
+        self.state = self._opened.enter_context(closing(State(home)))
 
     def __enter__(self) -> Self:
         """Return the databases."""

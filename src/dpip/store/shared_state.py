@@ -159,7 +159,7 @@ def _keepers_database(home: Home) -> Iterator[sqlite3.Connection | None]:
     shared = home.shared
     if not shared.has_state():
         yield None
-    elif not shared.state.exists() or shared.recovery_mark.exists():
+    elif not shared.state.exists():
         raise sqlite3.DatabaseError(f"{shared.state} is lost")
     else:
         with copied(shared.state, home.root) as source:

@@ -3,7 +3,7 @@
 That is uploads, tokens, routes, blocks and exceptions, the team's rules, and removed peers. Only
 this database says which names are private, so an empty one never takes its place by itself: a mark
 beside it says that the home has one, and without a readable one nothing runs until the owner
-restores or recovers it.
+restores a backup.
 
 The file has one format, so its tables are all made here, and a missing one counts as damage.
 Features have the queries on theirs. The core reads only what says which names and files are private
@@ -72,18 +72,17 @@ class StateLost(DpipError):
 
     slug = "state-lost"
     exit_code = 3
-    default_hint = "restore a backup, or keep what is left with `dpip node recover`"
+    default_hint = "move the home away, and restore a backup with `dpip node restore FILE`"
 
 
 class State:
     """The open `state.db` of a home, which is created if necessary. Thread-safe.
 
-    `recovering` is for `dpip node recover`: it accepts that data is missing. Opening and all
-    methods raise StateLost, HomeNotWritable, DiskFull, DatabaseBusy, HomeTooOld and
+    Opening and all methods raise StateLost, HomeNotWritable, DiskFull, DatabaseBusy, HomeTooOld and
     DatabaseTooNew.
     """
 
-    def __init__(self, home: Path, *, recovering: bool = False) -> None:
+    def __init__(self, home: Path) -> None:
         paths = Home(home)
         self._home, self._path, self._lock = paths, paths.state, threading.Lock()
         prepare(home)
@@ -93,10 +92,8 @@ class State:
             with disk_errors(home):
                 paths.state_mark.unlink(missing_ok=True)
                 paths.state_version.unlink(missing_ok=True)
-        if not recovering and paths.recovery_mark.exists():
-            raise StateLost(f"the recovery of {self._path} was interrupted")
         # The mark is written after the database and read before it, so a new home is never refused.
-        had_one = not recovering and paths.state_mark.exists()
+        had_one = paths.state_mark.exists()
 
         def schema() -> str:
             if had_one:

@@ -18,7 +18,6 @@ from dpip.features.guard.rules import Action, Subject
 from dpip.features.private import changes
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED
-from dpip.features.private.recovery import relist_uploads
 from dpip.simple.archive_metadata import describe
 from dpip.simple.routing import uploads_of
 from dpip.simple.upload import Upload, UploadForbidden
@@ -152,19 +151,6 @@ async def test_a_file_of_a_snapshot_is_listed_beside_upstreams_at_once(office: O
     add = office.server.features.private.changes["add_upload"]
     await add(path=str(path), project="demo", filename=PATCH.filename, sha256=PATCH.sha256)
     assert PATCH.filename in office.server.stored.catalog.file_urls(uploads_of("demo"))
-
-
-@in_office()
-async def test_a_recovery_lets_no_upload_take_the_name_of_its_project(office: Office) -> None:
-    await change(office, "extend_project")
-    await upload(office, PATCH)
-    await office.server.pages.writes.finish_all()
-    stored = office.server.stored
-    for table in ("uploads", "routes"):
-        stored.state.write(f"DELETE FROM {table}")
-    await asyncio.to_thread(relist_uploads, stored)
-    assert stored.routes().extends("demo")
-    assert PrivatePackages(stored.state).projects() == [uploads_of("demo")]
 
 
 @in_office()

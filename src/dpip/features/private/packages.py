@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import AsyncIterator, Iterable, Sequence
 
-    from dpip.simple.archive_metadata import Distribution
     from dpip.simple.upload import Upload
     from dpip.store.state import State
 
@@ -295,18 +294,6 @@ class PrivatePackages:
     def check_file(self, project: str, filename: str, sha256: str) -> None:
         """Raise FileExists if `add_file` would."""
         _earlier_upload(self._state.read(_RELEASED, *_pages(project)), filename, sha256)
-
-    def restore_file(self, file: File, made: Distribution) -> None:
-        """List a file again from its page after `state.db` was lost; without its uploader."""
-        with self._state.transaction() as database:
-            database.execute(
-                "INSERT OR IGNORE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,'',?,NULL,0)",
-                (
-                    made.filename, _page_of(database, made.name), made.version, file.sha256,
-                    file.size, made.requires_python, made.metadata, made.is_wheel,
-                    file.upload_time, file.yanked,
-                ),
-            )  # fmt: skip
 
     def routes(self) -> dict[str, str]:
         """Return the routes that the owner has set, which may forbid an upload."""

@@ -1,4 +1,4 @@
-"""`dpip node`: start and stop the node, back up, restore and recover its home."""
+"""`dpip node`: start and stop the node, back up and restore its home."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import argparse
 import json
 import sys
 import time
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -53,11 +52,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     restore = commands.add_parser("restore", help="Restore a backup into an empty home")
     for command in (backup, restore):
         command.add_argument("file", type=Path, metavar="FILE")
-    recover = commands.add_parser(
-        "recover", help="Replace a lost or damaged state.db with what is left of it"
-    )
-    add_home(run, start, restart, stop, logs, backup, restore, recover)
-    add_json(run, start, restart, stop, backup, restore, recover)
+    add_home(run, start, restart, stop, logs, backup, restore)
+    add_json(run, start, restart, stop, backup, restore)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -78,9 +74,7 @@ def run(args: argparse.Namespace) -> int:
         return _start(config, flags, as_json=args.json)
     if args.action == "restart":
         return _restart(config, as_json=args.json)
-    if args.action in {"backup", "restore"}:
-        return _copy(config, args)
-    return _recover(config.home, as_json=args.json)
+    return _copy(config, args)
 
 
 def settings_in(args: argparse.Namespace) -> dict[str, Any]:
@@ -100,24 +94,6 @@ def _logs(home: Path, count: int, *, follow: bool) -> int:
         sys.stdout.flush()
         time.sleep(POLL_INTERVAL)
         sys.stdout.writelines(log.new_lines())
-    return 0
-
-
-def _recover(home: Path, *, as_json: bool) -> int:
-    from dpip.compose import RECOVERY_STEPS  # noqa: PLC0415 - slow
-    from dpip.node.recovery import recover  # noqa: PLC0415 - slow
-
-    if (found := recover(home, RECOVERY_STEPS)) is None:
-        print_result({"recovered": None}, "Nothing to recover", as_json=as_json)
-        return 0
-    counts = asdict(found)
-    text = "Recovered " + ", ".join(f"{name}: {count}" for name, count in counts.items())
-    print_result({"recovered": counts}, text, as_json=as_json)
-    sys.stderr.write(
-        "warning: routes, blocks, tokens and removals of peers may be missing, and a name without"
-        " its route is asked for upstream. Before you start the node, check"
-        " `dpip rules route list`, `dpip rules` and `dpip private token list`.\n"
-    )
     return 0
 
 
