@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import os
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
+from dpip.store.bytecode import BytecodeStore
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import limit_of, maintain, opened
@@ -132,6 +134,16 @@ def test_the_limit_is_that_of_the_disk_with_the_archives(
     monkeypatch.setattr("shutil.disk_usage", disks.__getitem__)
     use = StoreMaintenance(Settings(home=tmp_path), lambda: {"archive_bytes": 0}, lambda: 0).use()
     assert use.limit == 100 * GB
+
+
+@pytest.mark.process
+def test_bytecode_counts_the_same_before_and_after_a_round(tmp_path: Path) -> None:
+    settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0))
+    maintenance = StoreMaintenance(settings, lambda: {"archives": 0, "archive_bytes": 0}, lambda: 0)
+    BytecodeStore(tmp_path).put("a" * 64, "3.11", {"lamp.py": os.urandom(10**6)})
+    assert maintenance.use().size == pytest.approx(10**6, rel=0.1)
+    asyncio.run(maintenance.run_if_due())
+    assert maintenance.use().size == pytest.approx(10**6, rel=0.1)
 
 
 def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(

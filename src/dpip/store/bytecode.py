@@ -79,6 +79,10 @@ class BytecodeStore:
                     path.unlink()
         return kept
 
+    def size(self) -> int:
+        """Return the bytes of all entries."""
+        return self.trim(0)
+
     def clear(self) -> None:
         """Delete all entries."""
         shutil.rmtree(self._folder, ignore_errors=True)

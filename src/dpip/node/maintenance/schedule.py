@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
+from dpip.store.bytecode import BytecodeStore
 from dpip.store.content_store import hot_size_of, splits_archives
 
 if TYPE_CHECKING:
@@ -69,12 +70,12 @@ class StoreMaintenance:
         self._seen, self._seen_at = (-1, -1), 0.0
         self._done, self._done_at = (-1, -1), time.monotonic()
         self._correction = 0
-        """The size of the store minus that of the catalog's archives, after the last round."""
+        """What the archives take beyond their size in the catalog, after the last round."""
         self._protected = 0
 
     def use(self) -> StoreUse:
-        """Return the present use, without reading the store. Raises HomeNotWritable."""
-        size = max(0, self._totals()["archive_bytes"] + self._correction)
+        """Return the present use, without reading the archives. Raises HomeNotWritable."""
+        size = self._size()
         total, free = self._disk()
         limit = limit_in_force(self._settings, stored=size, free=free, total=total)
         is_stuck = 0 < limit < min(size, self._protected)
@@ -95,12 +96,17 @@ class StoreMaintenance:
             result = await self._round(use.limit)
             self._correction = result["size"] - self._totals()["archive_bytes"]
             self._done, self._protected = archives, result["protected"]
-            await asyncio.to_thread(self._note_size, result["size"])
+            await asyncio.to_thread(self._note_size)
         self._done_at = time.monotonic()
 
-    def _note_size(self, size: int) -> None:
+    def _size(self) -> int:
+        # Installs write bytecode without telling the node, so it is measured each time.
+        bytecode = BytecodeStore(self._settings.home).size()
+        return max(0, self._totals()["archive_bytes"] + self._correction) + bytecode
+
+    def _note_size(self) -> None:
         total, _ = self._disk()
-        note_size(self._settings, stored=size, total=total)
+        note_size(self._settings, stored=self._size(), total=total)
 
     def _disk(self) -> tuple[int, int]:
         """Return the total and free bytes where the archives are, which may be another disk."""

@@ -54,7 +54,7 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
         sys.stdout.write(json.dumps(error.as_dict()) + "\n")
         return error.exit_code
     disk_reserve.refill(home)
-    sys.stdout.write(json.dumps(asdict(done) | {"size": done.size + bytecode}) + "\n")
+    sys.stdout.write(json.dumps(asdict(done)) + "\n")
     return 0
 
 
