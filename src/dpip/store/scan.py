@@ -6,12 +6,8 @@ it again. A lost upload has no other source, so it is reported until it is resto
 
 from __future__ import annotations
 
-import random
-import time
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
-
-import msgspec
 
 from dpip.ipfs.disk import LOST, FileFinding, check_archive, check_blocks
 from dpip.ipfs.errors import Unavailable
@@ -24,10 +20,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.databases import Databases
-
-MARK = "verify"
-SAVE_EVERY = 1.0
-"""Minimum seconds between two checkpoints."""
 
 
 @dataclass(slots=True)
@@ -47,48 +39,6 @@ class Report:
     findings: list[FileFinding] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     attested: dict[str, VerificationResult] = field(default_factory=dict)
-    resumed: bool = False
-
-
-class Checkpoint(msgspec.Struct):
-    """How far a run with certain options has come. Archives and projects are taken in order."""
-
-    options: str
-    report: Report = msgspec.field(default_factory=Report)
-    last_archive: str = ""
-    last_project: str = ""
-
-
-class Run:
-    """A run that continues an interrupted one with the same `options`; with None it keeps none."""
-
-    def __init__(
-        self, catalog: Catalog, options: str | None, progress: Callable[[Report, str], object]
-    ) -> None:
-        self._marks = None if options is None else catalog
-        self._progress = progress
-        self._next_save = time.monotonic() + SAVE_EVERY
-        self.state = Checkpoint(options or "")
-        if self._marks and (text := self._marks.get_mark(MARK)):
-            try:
-                saved = msgspec.json.decode(text, type=Checkpoint)
-            except msgspec.DecodeError:
-                return
-            if saved.options == options:
-                self.state, saved.report.resumed = saved, True
-
-    def advance(self, name: str) -> None:
-        """Show the progress and what was checked last, and save it from time to time."""
-        if self._marks and (began := time.monotonic()) >= self._next_save:
-            self._marks.set_mark(MARK, msgspec.json.encode(self.state).decode()).result()
-            # The report grows, so saving it is limited to a tenth of the time.
-            self._next_save = began + SAVE_EVERY * max(1, 10 * (time.monotonic() - began))
-        self._progress(self.state.report, name)
-
-
-def forget_run(catalog: Catalog) -> None:
-    """Delete the checkpoint, so that the next run starts at the beginning."""
-    catalog.set_mark(MARK, "").result()
 
 
 def archives_of(catalog: Catalog, name: str) -> list[ArchiveRecord]:
@@ -98,46 +48,45 @@ def archives_of(catalog: Catalog, name: str) -> list[ArchiveRecord]:
 
 
 class Scan:
-    """Checks a home. `share` is the fraction of archives that are hashed, chosen at random.
+    """Checks a home, and adds to a `report`. With `quick`, no archive is hashed.
 
-    `on_discard` gets the SHA-256 of each lost archive that a repair has removed.
+    `on_checked` gets the name of each archive, and `on_discard` the SHA-256 of each lost one that a
+    repair has removed.
     """
 
     def __init__(
         self,
         databases: Databases,
         contents: Archives,
-        run: Run,
+        report: Report,
         *,
-        share: float,
+        quick: bool,
         repair: bool,
+        on_checked: Callable[[str], object],
         on_discard: Callable[[str], object],
     ) -> None:
         self._catalog = databases.catalog
         self._uploads = frozenset(databases.state.listed_upload_hashes())
         self._contents = contents
-        self._run = run
-        self._report = run.state.report
-        self._share = share
+        self._report = report
+        self._deep = not quick
         self._repair = repair
+        self._on_checked = on_checked
         self._on_discard = on_discard
 
     def everything(self, block_progress: Callable[[int, int], object]) -> None:
-        """Check all archives and, if all are hashed, the catalog and the blocks."""
-        state, contents = self._run.state, self._contents
-        if state.last_project:
-            return
-        if self._share == 1 and not state.last_archive:
+        """Check all archives and, unless it is quick, the catalog and the blocks."""
+        contents = self._contents
+        if self._deep:
             # Damaged blocks go first, so that the archives which need them can restore them.
             self._report.findings += self._check_catalog()
             self._report.findings += check_blocks(
                 contents, repair=self._repair, progress=block_progress
             )
             self._report.blocks = sum(1 for _ in contents.store.multihashes())
-        for record in self._catalog.archives(after=state.last_archive):
+        for record in self._catalog.archives():
             self._check(record)
-            state.last_archive = record.sha256
-            self._run.advance(record.filename)
+            self._on_checked(record.filename)
         for stored in (contents.listing(), contents.new()):
             for archive in stored:
                 if self._catalog.archive(archive.sha256) is None:
@@ -150,7 +99,7 @@ class Scan:
                 self._report.problems.append(f"{name}: no such project is stored")
             for record in archives_of(self._catalog, name):
                 self._check(record)
-                self._run.advance(record.filename)
+                self._on_checked(record.filename)
 
     def _check_catalog(self) -> Iterable[FileFinding]:
         name = self._catalog.path.name
@@ -161,7 +110,7 @@ class Scan:
             yield FileFinding("damaged-catalog", name, "stop the node and delete it; it is rebuilt")
 
     def _check(self, archive: Expected, *, is_recorded: bool = True) -> None:
-        deep, sha256 = random.random() < self._share, archive.sha256
+        deep, sha256 = self._deep, archive.sha256
         try:
             found = check_archive(self._contents, archive, deep=deep, repair=self._repair)
         except Unavailable as error:

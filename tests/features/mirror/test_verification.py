@@ -1,4 +1,4 @@
-"""`dpip store verify`: differences, provenance, and resuming."""
+"""`dpip store verify`: differences, provenance, and repairs."""
 
 from __future__ import annotations
 
@@ -20,10 +20,8 @@ from dpip.base.errors import UsageError
 from dpip.features.mirror.verify import verification
 from dpip.features.private.packages import PrivatePackages
 from dpip.ipfs.archive.store import LocalArchives
-from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.upload import Upload
-from dpip.store import scan
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import opened
@@ -54,32 +52,16 @@ def verify(home: Path, *words: str) -> tuple[int, dict[str, Any]]:
     return done.returncode, json.loads(done.stdout)
 
 
-def test_interrupted_comparison_is_resumed_with_its_findings(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(scan, "SAVE_EVERY", 0)
-
-    def interrupt(_total: int, done: int, _name: str) -> None:
-        if done > PROJECTS:
-            raise InterruptedError
-
+def test_a_comparison_covers_all_projects(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         mirrored(tmp_path, index, PROJECTS)
         extra = index.projects["demo-000"].pop()
         index.add("demo-000", wheel("demo-000", "2.0"))
-        options = verification.Options(upstream=True)
-        with pytest.raises(InterruptedError):
-            verification.verify(load({"home": tmp_path}), options, progress=interrupt)
-        index.requests.clear()
         code, found = verify(tmp_path)
         assert (code, found["projects"], found["archives"]) == (1, PROJECTS, PROJECTS)
-        assert found["resumed"]
-        assert index.count("/simple/demo-000") == 0, "what was compared is not compared again"
         assert ("extra", extra.filename) in {
             (one["kind"], one["name"]) for one in found["findings"]
         }
-        code, again = verify(tmp_path)
-        assert (code, again["resumed"], again["projects"]) == (1, False, PROJECTS)
 
 
 def test_archives_that_were_taken_apart_are_hashed_and_not_put_back(tmp_path: Path) -> None:
@@ -159,13 +141,6 @@ def test_upstream_is_not_asked_for_private_names(tmp_path: Path) -> None:
         verify(tmp_path)
         verify(tmp_path, "demo-000", "acme-tool", "Acme_Tool")
         assert {seen.path for seen in index.requests} == {"/simple/demo-001/"}
-
-
-@pytest.mark.parametrize("percent", ["0", "-1", "101"])
-def test_a_sample_is_a_percentage(tmp_path: Path, percent: str) -> None:
-    done = dpip("store", "verify", "--sample", percent, "--home", str(tmp_path))
-    assert done.returncode == 2
-    assert "greater than 0 and at most 100" in done.stderr
 
 
 def attested(home: Path, index: FixtureIndex, maker: Maker, *archives: Archive) -> Path:

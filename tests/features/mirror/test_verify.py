@@ -61,13 +61,13 @@ def home(tmp_path: Path) -> Iterator[Home]:
         made.catalog.close()
 
 
-@pytest.mark.parametrize("share", [0, 1])
-def test_intact_store(home: Home, share: float) -> None:
+@pytest.mark.parametrize("quick", [True, False])
+def test_intact_store(home: Home, quick: bool) -> None:
     for name in ("a", "b", "c"):
         home.store(name)
-    done = home.verify(share=share)
-    assert (done.archives, done.hashed, done.findings) == (3, 3 * share, [])
-    assert bool(done.size) == bool(share)
+    done = home.verify(quick=quick)
+    assert (done.archives, done.hashed, done.findings) == (3, 0 if quick else 3, [])
+    assert bool(done.size) != quick
 
 
 def test_damage_found_by_each_depth(home: Home) -> None:
@@ -77,7 +77,7 @@ def test_damage_found_by_each_depth(home: Home) -> None:
     damaged = bytearray(home.path(flipped).read_bytes())
     damaged[100] ^= 1
     home.path(flipped).write_bytes(damaged)
-    quick = {one.hashes["index"]: one.detail for one in home.verify(share=0).findings}
+    quick = {one.hashes["index"]: one.detail for one in home.verify(quick=True).findings}
     assert quick == {lost: "the file is missing", cut: "the file is damaged"}
     assert {one.hashes["index"]: one.hashes["store"] for one in home.verify().findings} == {
         lost: None,
@@ -97,31 +97,12 @@ def test_damaged_file_with_a_recipe_is_restored(home: Home) -> None:
     assert home.contents.open(sha256).hash() == sha256
 
 
-@pytest.mark.parametrize(("share", "restart"), [(1.0, False), (1.0, True), (0.0, False)])
-def test_only_the_same_run_is_resumed(
-    home: Home, monkeypatch: pytest.MonkeyPatch, share: float, restart: bool
-) -> None:
-    monkeypatch.setattr(scan, "SAVE_EVERY", 0)
-    stored = sorted(home.store(f"p{number}") for number in range(5))
-    home.path(stored[0]).unlink()
-
-    def stop(_total: int, done: int, _name: str) -> None:
-        if done == 3:
-            raise KeyboardInterrupt
-
-    with pytest.raises(KeyboardInterrupt):
-        verify(home.settings, Options(), progress=stop)
-    seen: list[int] = []
-    done = verify(
-        home.settings,
-        Options(share=share),
-        restart=restart,
-        progress=lambda _, n, _name: seen.append(n),
-    )
-    assert done.resumed == (share == 1 and not restart)
-    assert seen == ([4, 5] if done.resumed else [1, 2, 3, 4, 5])
-    assert [one.hashes["index"] for one in done.findings] == [stored[0]], "findings are kept"
-    assert not home.verify().resumed
+def test_progress_counts_each_archive(home: Home) -> None:
+    for number in range(3):
+        home.store(f"p{number}")
+    seen: list[tuple[int, int]] = []
+    verify(home.settings, Options(), progress=lambda total, done, _: seen.append((done, total)))
+    assert seen == [(1, 3), (2, 3), (3, 3)]
 
 
 def test_repair_queues_the_project_of_a_mirror(home: Home) -> None:

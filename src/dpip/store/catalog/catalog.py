@@ -492,9 +492,9 @@ class Catalog:
         row = self._one(f"SELECT {_ARCHIVE} FROM archives WHERE sha256=?", sha256)
         return ArchiveRecord(*row) if row else None
 
-    def archives(self, after: str = "") -> Iterator[ArchiveRecord]:
-        """Stream the stored archives sorted by SHA-256, starting after the hash `after`."""
-        last = after
+    def archives(self) -> Iterator[ArchiveRecord]:
+        """Stream the stored archives sorted by SHA-256."""
+        last = ""
         while rows := self._all(
             f"SELECT {_ARCHIVE} FROM archives WHERE sha256>? ORDER BY sha256 LIMIT 500",
             last,

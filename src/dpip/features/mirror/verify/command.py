@@ -2,7 +2,7 @@
 
 Reads the catalog, the blocks and the archives of all indexes. With `--upstream` it also lists
 missing, additional, different and yanked files. With `--index`, a published index is compared with
-upstream instead of this home. An interrupted run over all projects is resumed.
+upstream instead of this home.
 
 The exit code is 1 if something is wrong and was not repaired, and 9 if nothing is, but something
 could not be checked.
@@ -44,9 +44,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--repair", action="store_true", help="Restore damaged files, or have them downloaded again"
     )
-    depth = parser.add_mutually_exclusive_group()
-    depth.add_argument("--quick", action="store_true", help="Check only names and sizes")
-    depth.add_argument("--sample", type=float, metavar="PERCENT", help="Hash only a random sample")
+    parser.add_argument("--quick", action="store_true", help="Check only names and sizes")
     parser.add_argument("--upstream", action="store_true", help="Also compare pages with upstream")
     parser.add_argument(
         "--index",
@@ -72,7 +70,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="URL",
         help="Fail unless this repository (or e-mail address) published every file; repeatable",
     )
-    parser.add_argument("--restart", action="store_true", help="Start over instead of resuming")
     add_json(parser)
 
 
@@ -84,7 +81,7 @@ def run(args: argparse.Namespace) -> int:
     _check_options(args, offline=config.offline)
     options = verification.Options(
         names=tuple(dict.fromkeys(map(normalize, args.names))),
-        share=0 if args.quick else (args.sample or 100) / 100,
+        quick=args.quick,
         repair=args.repair,
         upstream=args.upstream,
         provenance=args.provenance,
@@ -97,7 +94,6 @@ def run(args: argparse.Namespace) -> int:
             report = verification.verify(
                 config,
                 options,
-                restart=args.restart,
                 progress=progress.show,
                 block_progress=blocks.show,
             )
@@ -132,13 +128,11 @@ def run(args: argparse.Namespace) -> int:
 
 def _check_options(args: argparse.Namespace, *, offline: bool) -> None:
     if args.index is not None:
-        for name in ("repair", "quick", "sample", "provenance"):
+        for name in ("repair", "quick", "provenance"):
             if getattr(args, name):
                 raise UsageError(f"--index cannot be used with --{name}")
     elif args.complete:
         raise UsageError("--complete requires --index")
-    if args.sample is not None and not 0 < args.sample <= 100:
-        raise UsageError("--sample must be greater than 0 and at most 100")
     if offline and (args.upstream or args.index is not None):
         hint = "leave out --offline, or set DPIP_OFFLINE=false for this command"
         raise UsageError("cannot compare with upstream offline", hint=hint)
@@ -147,17 +141,13 @@ def _check_options(args: argparse.Namespace, *, offline: bool) -> None:
 def _lines(report: Report, *, with_provenance: bool) -> list[str]:
     lines = list(map(str, report.findings))
     lines += [f"provenance: {name}: {_outcome(one)}" for name, one in report.attested.items()]
-    if report.resumed:
-        lines.append("Resumed an interrupted run")
     if with_provenance:
         found = report.attested.values()
         failed = sum(bool(one.problems) for one in found)
         without = sum(not one.problems and not one.attestations for one in found)
         verified = len(found) - failed - without
         lines.append(f"provenance: {verified} verified, {failed} failed, {without} not attested")
-    hashed = format_size(report.size)
-    if report.hashed < report.archives:
-        hashed = f"{report.hashed:,} hashed, {hashed}" if report.hashed else "names and sizes only"
+    hashed = format_size(report.size) if report.hashed else "names and sizes only"
     parts = [
         (report.archives, "stored file", f" ({hashed})"),
         (report.blocks, "block", ""),

@@ -8,7 +8,6 @@ import logging
 import time
 from dataclasses import dataclass
 from functools import partial
-from hashlib import sha256
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -34,7 +33,7 @@ from dpip.store.catalog.totals import totals
 from dpip.store.content_store import open_blocks, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
-from dpip.store.scan import Report, Run, Scan, archives_of, forget_run
+from dpip.store.scan import Report, Scan, archives_of
 from dpip.store.stores import saved_index_url
 
 if TYPE_CHECKING:
@@ -49,18 +48,18 @@ if TYPE_CHECKING:
 
 AT_ONCE = 6
 BATCH = 24
-"""Projects between two checkpoints."""
+"""Projects between two reports of progress."""
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What to check: the projects `names`, else all. `share` of the archives are hashed.
+    """What to check: the projects `names`, else all. With `quick`, no archive is hashed.
 
     With `publishers`, every stored file must have attestations by one of them.
     """
 
     names: tuple[str, ...] = ()
-    share: float = 1.0
+    quick: bool = False
     repair: bool = False
     upstream: bool = False
     provenance: bool = False
@@ -71,11 +70,10 @@ def verify(
     settings: Settings,
     options: Options,
     *,
-    restart: bool = False,
     progress: Callable[[int, int, str], object] = lambda *_: None,
     block_progress: Callable[[int, int], object] = lambda *_: None,
 ) -> Report:
-    """Check a home. An interrupted run over all projects is resumed, unless `restart`.
+    """Check a home.
 
     `block_progress` counts the bytes of blocks; then `progress` counts archives and projects.
     Raises UsageError, and the errors of opening a home.
@@ -89,24 +87,21 @@ def verify(
         total = counts["archives"] + counts["pages"] * compares
         if options.names:
             total = sum(len(archives_of(catalog, name)) + compares for name in options.names)
-        # Only a digest is saved, because the URL may have credentials.
-        question = repr((options, settings.index_url, settings.offline, settings.trusted_root))
-        key = None if options.names else sha256(question.encode()).hexdigest()
-        if restart:
-            forget_run(catalog)
-        run = Run(
-            catalog, key, lambda done, name: progress(total, done.archives + done.projects, name)
-        )
-        report = run.state.report
+        report = Report()
+
+        def on_checked(name: str) -> None:
+            progress(total, report.archives + report.projects, name)
+
         if options.repair:
             report.findings += _repair_block_index(settings.home)
         with opened(settings.home) as contents:
             scan = Scan(
                 databases,
                 contents,
-                run,
-                share=options.share,
+                report,
+                quick=options.quick,
                 repair=options.repair,
+                on_checked=on_checked,
                 on_discard=partial(_queue_for_sync, databases),
             )
             if options.names:
@@ -114,10 +109,9 @@ def verify(
             else:
                 scan.everything(block_progress)
         if compares:
-            asyncio.run(_Comparison(settings, databases, options, run, verifier).run())
-        if not options.names:
-            report.findings += _unlisted_archives(databases) if options.upstream else ()
-            forget_run(catalog)
+            asyncio.run(_Comparison(settings, databases, options, report, verifier).run(on_checked))
+        if options.upstream and not options.names:
+            report.findings += _unlisted_archives(databases)
     return report
 
 
@@ -188,7 +182,7 @@ class _Comparison:
         settings: Settings,
         databases: Databases,
         options: Options,
-        run: Run,
+        report: Report,
         verifier: Verifier | None,
     ) -> None:
         self._catalog = catalog = databases.catalog
@@ -198,8 +192,7 @@ class _Comparison:
         self._routes = databases.routes()
         self._whole = Home(settings.home).mirror_config.is_file()
         self._options = options
-        self._run = run
-        self._report = run.state.report
+        self._report = report
         self._verifier = verifier
         self._slots = asyncio.Semaphore(AT_ONCE)
         if self._whole:
@@ -208,16 +201,14 @@ class _Comparison:
                 upstream, scope, catalog, MetadataFilter(catalog, read_sidecars(upstream))
             )
 
-    async def run(self) -> None:
+    async def run(self, on_checked: Callable[[str], object]) -> None:
         """Compare projects in parallel, and add the results to the report."""
-        state = self._run.state
-        names = iter(self._options.names or _stored(self._catalog, state.last_project))
+        names = iter(self._options.names or _stored(self._catalog))
         async with contextlib.aclosing(self._upstream):
             while batch := list(islice(names, BATCH)):
                 for found in await asyncio.gather(*map(self._project, batch)):
                     self._report.findings += found
-                state.last_project = batch[-1]
-                self._run.advance(batch[-1])
+                on_checked(batch[-1])
 
     async def _project(self, name: str) -> list[FileFinding]:
         async with self._slots:
@@ -278,7 +269,8 @@ class _Comparison:
             )
 
 
-def _stored(catalog: Catalog, last: str) -> Iterator[str]:
+def _stored(catalog: Catalog) -> Iterator[str]:
+    last = ""
     while rows := catalog.page_names(after=last):
         yield from (name for name, _, _ in rows)
         last = rows[-1][0]
