@@ -25,7 +25,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "More than 5 % of the requests for packages fail."
-          description: "dpip_errors_total has the kind of error, node.log the project and the request ID."
+          description: "dpip_errors_total has the kind of error, node.log the project."
 
       - alert: DpipSlowPages
         expr: histogram_quantile(0.95, rate(dpip_request_duration_seconds_bucket{route="simple"}[5m])) > 2.5

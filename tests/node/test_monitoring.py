@@ -17,10 +17,9 @@ from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 
 
-def ask(stats: RequestStats, handler: Any, **headers: str) -> Answer:
+def ask(stats: RequestStats, handler: Any) -> Answer:
     """Return what a client of a handler gets."""
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    return asyncio.run(asking.ask(monitored(handler, stats), "/simple/demo/", named))
+    return asyncio.run(asking.ask(monitored(handler, stats), "/simple/demo/"))
 
 
 async def down(request: Request) -> Response:
@@ -43,21 +42,14 @@ async def broken_off(request: Request) -> Response:
     return StreamedResponse(chunks())
 
 
-def test_a_failed_request_has_a_line_in_the_log_and_its_id(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_a_failed_request_has_a_line_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
     stats = RequestStats(frozenset({"simple"}))
-    answer = ask(stats, down, x_request_id="from-the-proxy:7")
-    assert answer.headers["x-request-id"] == "from-the-proxy:7"
+    ask(stats, down)
     (record,) = caplog.records
-    for part in ("/simple/demo/", "the index is down", "from-the-proxy:7"):
+    for part in ("/simple/demo/", "the index is down"):
         assert part in record.getMessage()
     assert stats.errors == {"upstream-unavailable": 1}
     assert sum(stats.durations["simple"].buckets) == 1
-
-
-def test_an_unsafe_request_id_is_replaced() -> None:
-    assert ask(RequestStats(), down, x_request_id="a\nb").headers["x-request-id"].isalnum()
 
 
 def test_not_found_is_counted_but_not_logged(caplog: pytest.LogCaptureFixture) -> None:
@@ -111,15 +103,15 @@ def test_an_interrupted_response_is_logged(caplog: pytest.LogCaptureFixture) -> 
         assert "broke off /simple/demo/" in caplog.records[0].getMessage()
 
 
-def test_every_request_has_its_own_id(caplog: pytest.LogCaptureFixture) -> None:
+def test_every_request_is_counted_and_in_the_debug_log(caplog: pytest.LogCaptureFixture) -> None:
     async def answer(request: Request) -> Response:
         return cached
 
     cached = Response()
     caplog.set_level(logging.DEBUG)
     stats = RequestStats(frozenset({"simple"}))
-    first, second = (ask(stats, answer).headers["x-request-id"] for _ in "12")
-    assert first != second
-    assert f"request {second}" in caplog.text
+    ask(stats, answer)
+    ask(stats, answer)
+    assert caplog.text.count("GET /simple/demo/: HTTP 200") == 2
     assert stats.responses == {("simple", 200): 2}
     assert (stats.package_requests, stats.package_failures) == (2, 0)

@@ -106,8 +106,8 @@ def test_faults_raise_alerts_and_every_panel_has_data(tmp_path: Path) -> None:
         with suppress(IncompleteRead):
             ask(running.url, f"/files/{bad.sha256}/{bad.filename}")
         index.switches.status = 500
-        failed = ask(running.url, "/simple/other/")
-        assert failed.headers["x-request-id"] in (home / "node.log").read_text()
+        ask(running.url, "/simple/other/")
+        assert "GET /simple/other/ failed" in (home / "node.log").read_text()
         until(lambda: alerts() >= expected)
         assert b"The upstream index does not answer." in fetch(running.url)
 

@@ -408,8 +408,7 @@ def test_304_for_known_file(client: Client) -> None:
 
 @pytest.mark.parametrize("path", ["/simple/demo/", file_path(), file_path() + ".metadata"])
 def test_head_has_the_headers_of_get(client: Client, path: str) -> None:
-    same_id = {"X-Request-Id": "1"}
-    get, head = client.get(path, same_id), client.get(path, same_id, method="HEAD")
+    get, head = client.get(path), client.get(path, method="HEAD")
     assert head.headers == get.headers
     assert head.status == get.status
 

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import logging
-import random
-import re
 import time
 from typing import TYPE_CHECKING
 
 from starlette.requests import Request
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import header, open_resources
+from dpip.base.handlers.requests import open_resources
 from dpip.base.handlers.responses import ErrorResponse
 from dpip.client.ipc.relay_protocol import PASS_THROUGH
 from dpip.ipfs.gateway import requested_path
@@ -28,8 +26,6 @@ if TYPE_CHECKING:
     from dpip.node.monitoring.metrics import RequestStats
 
 log = logging.getLogger(__name__)
-REQUEST_ID = b"x-request-id"
-_SAFE_ID = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 _LONGEST_PATH = 200
 
 
@@ -42,8 +38,8 @@ class InternalError(DpipError):
 class RequestMonitor:
     """The ASGI application for a handler.
 
-    It gives each request an ID, counts it in `stats`, and logs failures. It is the one place that
-    turns the errors of handlers into responses.
+    It counts each request in `stats`, and logs failures. It is the one place that turns the errors
+    of handlers into responses.
     """
 
     def __init__(
@@ -56,7 +52,7 @@ class RequestMonitor:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         request = Request(scope, receive)
-        began, status, name = time.perf_counter(), 0, _request_id(request)
+        began, status = time.perf_counter(), 0
         path = requested_path(request)[:_LONGEST_PATH]
         refused: DpipError | None = None
         broke_off = False
@@ -66,13 +62,12 @@ class RequestMonitor:
             nonlocal status
             if message["type"] == "http.response.start":
                 status = message["status"]
-                message = {**message, "headers": [*message["headers"], (REQUEST_ID, name.encode())]}
             await send(message)
 
         async def deliver(response: Response) -> None:
             nonlocal refused
             if isinstance(response, ErrorResponse):
-                self._note_error(f"{request.method} {path}", response, name)
+                self._note_error(f"{request.method} {path}", response)
                 # With this status, another host answers in place of the node.
                 refused = response.error if response.status_code != PASS_THROUGH else None
             await response(scope, receive, noting)
@@ -84,55 +79,44 @@ class RequestMonitor:
             # The client is gone.
             raise
         except Exception as raised:  # noqa: BLE001 - the border of every handler
-            error, broke_off = _as_dpip_error(raised, path, name), bool(status)
+            error, broke_off = _as_dpip_error(raised, path), bool(status)
             if broke_off:
                 # The server closes the connection, because the response is incomplete.
-                self._note_broken_off(path, error, name)
+                self._note_broken_off(path, error)
             else:
                 await deliver(error_response(error, for_owner=self._is_owner(request)))
         finally:
             seconds = time.perf_counter() - began
-            text = "%s %s: HTTP %d in %.3f s (request %s)"
-            log.debug(text, request.method, path, status, seconds, name)
+            log.debug("%s %s: HTTP %d in %.3f s", request.method, path, status, seconds)
             failed = broke_off or (status >= 500 and refused is not None)
             self._stats.count(path, status, seconds, failed=failed)
             self._stats.recent.add(request, began, refused)
 
-    def _note_broken_off(self, path: str, error: DpipError, name: str) -> None:
+    def _note_broken_off(self, path: str, error: DpipError) -> None:
         self._stats.errors[error.slug] += 1
         cause = f"broke off {path}: {error.slug}"
-        log.warning(
-            "broke off %s: %s (request %s)", path, error.message, name, extra={"cause": cause}
-        )
+        log.warning("broke off %s: %s", path, error.message, extra={"cause": cause})
 
-    def _note_error(self, asked: str, response: ErrorResponse, name: str) -> None:
+    def _note_error(self, asked: str, response: ErrorResponse) -> None:
         """Count an error response, and log it unless it is the client's fault."""
         error, status = response.error, response.status_code
         self._stats.errors[error.slug] += 1
         if status < 500 and not isinstance(error, UpstreamInvalid | UpstreamUnavailable):
             return
         log.warning(
-            "%s failed: %s (%s, HTTP %d, request %s)",
+            "%s failed: %s (%s, HTTP %d)",
             asked,
             error.message,
             error.slug,
             status,
-            name,
             # The text of the error may differ each time.
             extra={"cause": f"{asked}: {error.slug}"},
         )
 
 
-def _as_dpip_error(error: Exception, path: str, name: str) -> DpipError:
+def _as_dpip_error(error: Exception, path: str) -> DpipError:
     """Return the error for the client. The details of an unexpected one are only for the log."""
     if isinstance(error, DpipError):
         return error
-    cause = f"answering {path}: {error}"
-    log.error("%s (request %s)", cause, name, exc_info=error, extra={"cause": cause})
+    log.error("answering %s: %s", path, error, exc_info=error)
     return InternalError("the node failed to answer")
-
-
-def _request_id(request: Request) -> str:
-    """Return the ID that a proxy gave the request, or a new one."""
-    given = header(request, REQUEST_ID)
-    return given if given and _SAFE_ID.fullmatch(given) else random.randbytes(6).hex()
