@@ -22,6 +22,12 @@ def ask(stats: RequestStats, handler: Any) -> Answer:
     return asyncio.run(asking.ask(monitored(handler, stats), "/simple/demo/"))
 
 
+def counted(stats: RequestStats, name: str) -> dict[str, float]:
+    """Return the samples of a metric by the values of their labels."""
+    samples = (sample for metric in stats.registry.collect() for sample in metric.samples)
+    return {" ".join(one.labels.values()): one.value for one in samples if one.name == name}
+
+
 async def down(request: Request) -> Response:
     raise UpstreamUnavailable("the index is down")
 
@@ -48,14 +54,14 @@ def test_a_failed_request_has_a_line_in_the_log(caplog: pytest.LogCaptureFixture
     (record,) = caplog.records
     for part in ("/simple/demo/", "the index is down"):
         assert part in record.getMessage()
-    assert stats.errors == {"upstream-unavailable": 1}
-    assert sum(stats.durations["simple"].buckets) == 1
+    assert counted(stats, "dpip_errors_total") == {"upstream-unavailable": 1}
+    assert counted(stats, "dpip_request_duration_seconds_count") == {"simple": 1}
 
 
 def test_not_found_is_counted_but_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     stats = RequestStats()
     assert ask(stats, missing).status == 404
-    assert stats.errors == {"project-not-found": 1}
+    assert counted(stats, "dpip_errors_total") == {"project-not-found": 1}
     assert not caplog.records
 
 
@@ -93,7 +99,7 @@ def test_an_internal_error_is_answered_and_logged(caplog: pytest.LogCaptureFixtu
     assert answer.status == 500
     assert b"a fault" not in answer.body
     assert any(record.exc_info for record in caplog.records)
-    assert stats.errors == {"internal-error": 1}
+    assert counted(stats, "dpip_errors_total") == {"internal-error": 1}
 
 
 def test_an_interrupted_response_is_logged(caplog: pytest.LogCaptureFixture) -> None:
@@ -113,5 +119,6 @@ def test_every_request_is_counted_and_in_the_debug_log(caplog: pytest.LogCapture
     ask(stats, answer)
     ask(stats, answer)
     assert caplog.text.count("GET /simple/demo/: HTTP 200") == 2
-    assert stats.responses == {("simple", 200): 2}
-    assert (stats.package_requests, stats.package_failures) == (2, 0)
+    assert counted(stats, "dpip_requests_total") == {"simple 200": 2}
+    assert counted(stats, "dpip_package_requests_total") == {"": 2}
+    assert counted(stats, "dpip_package_failures_total") == {"": 0}

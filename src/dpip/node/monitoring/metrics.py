@@ -5,14 +5,12 @@ from __future__ import annotations
 import asyncio
 import shutil
 import time
-from bisect import bisect_left
-from collections import Counter
-from dataclasses import dataclass, field
-from itertools import accumulate
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from prometheus_client import CollectorRegistry, Gauge, ProcessCollector
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
+import prometheus_client
+from prometheus_client import CollectorRegistry, Counter, Histogram, ProcessCollector
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
 from dpip.base.handlers.responses import uncached
@@ -22,7 +20,7 @@ from dpip.node.monitoring.refusals import RecentRequests
 from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from prometheus_client import Metric
     from starlette.requests import Request
@@ -34,51 +32,64 @@ if TYPE_CHECKING:
 
 BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 """Upper bounds of the histogram of durations, in seconds."""
+_PARTS = ("background", "disk", "routes", "upstream")
+"""Those of `Problem`. Each has a series from the start, so that an alert sees it change."""
 _PACKAGE_ROUTES = frozenset({"simple", "files", "packages", "pypi", "upstream"})
 
-
-@dataclass(slots=True)
-class DurationHistogram:
-    """A histogram of the requests below one path."""
-
-    buckets: list[int] = field(default_factory=lambda: [0] * (len(BUCKETS) + 1))
-    total: float = 0.0
-
-    def add(self, seconds: float) -> None:
-        """Count one request."""
-        self.buckets[bisect_left(BUCKETS, seconds)] += 1
-        self.total += seconds
+# Otherwise each counter would come with a second series, for the time at which it was created.
+prometheus_client.disable_created_metrics()
 
 
-@dataclass(slots=True)
 class RequestStats:
-    """Statistics of requests since the start."""
+    """Statistics of requests since the start. `registry` has them as metrics."""
 
-    routes: frozenset[str] = frozenset()
-    """First path segments with statistics of their own."""
-    durations: dict[str, DurationHistogram] = field(default_factory=dict)
-    errors: Counter[str] = field(default_factory=Counter)
-    """Error responses by the slug of their error."""
-    responses: Counter[tuple[str, int]] = field(default_factory=Counter)
-    """Responses by route and status; 0 if the client left before."""
-    package_requests: int = 0
-    package_failures: int = 0
-    """Errors of the node or upstream. Not every 5xx is one: 504 also means "not stored"."""
-    recent: RecentRequests = field(default_factory=RecentRequests)
-    traffic: Traffic = field(default_factory=Traffic)
+    def __init__(
+        self, routes: frozenset[str] = frozenset(), traffic: Traffic | None = None
+    ) -> None:
+        self._traffic = traffic or Traffic()
+        self.routes = routes
+        """First path segments with statistics of their own."""
+        self.recent = RecentRequests()
+        self.registry = registry = CollectorRegistry()
+        self._durations = Histogram(
+            "dpip_request_duration_seconds",
+            "Time to answer a request, until its last byte, by the first part of its path.",
+            ["route"],
+            buckets=BUCKETS,
+            registry=registry,
+        )
+        self.errors = Counter(
+            "dpip_errors", "Error responses by kind.", ["error"], registry=registry
+        )
+        self._responses = Counter(
+            "dpip_requests",
+            "Requests by route and HTTP status.",
+            ["route", "status"],
+            registry=registry,
+        )
+        self._package_requests = Counter(
+            "dpip_package_requests", "Requests for pages and files.", registry=registry
+        )
+        self._package_failures = Counter(
+            "dpip_package_failures",
+            "Requests for pages and files that failed because of the node or upstream.",
+            registry=registry,
+        )
 
     def count(self, path: str, status: int, seconds: float, *, failed: bool) -> None:
-        """Count one request."""
+        """Count one request. Its `status` is 0 if the client left before the response.
+
+        `failed` is for errors of the node or upstream. Not every 5xx is one: 504 also means "not
+        stored".
+        """
         route = path[1:].partition("/")[0]
         key = route if route in self.routes else "other"
-        if key not in self.durations:
-            self.durations[key] = DurationHistogram()
-        self.durations[key].add(seconds)
-        self.responses[key, status] += 1
+        self._durations.labels(key).observe(seconds)
+        self._responses.labels(key, status).inc()
         if key in _PACKAGE_ROUTES:
-            self.package_requests += 1
-            self.package_failures += failed
-            self.traffic.add(time.time(), requests=1, failures=failed)
+            self._package_requests.inc()
+            self._package_failures.inc(failed)
+            self._traffic.add(time.time(), requests=1, failures=failed)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -92,119 +103,95 @@ class Metrics:
     async def answer(self, _request: Request) -> Response:
         """Return all metrics."""
         more = [metric for service in self.services for metric in await service.metrics()]
-        body, content_type = await asyncio.to_thread(self._exposition, more)
-        return uncached(body, content_type)
+        return uncached(await asyncio.to_thread(self._exposition, more), CONTENT_TYPE_LATEST)
 
-    def _exposition(self, more: list[Metric]) -> tuple[bytes, str]:
-        registry, stored = CollectorRegistry(), totals(self.core.stored.catalog)
-        ProcessCollector(registry=registry)
-        disk = shutil.disk_usage(self.core.settings.home)
-        values: dict[str, tuple[str, float]] = {
-            "dpip_pages": ("Project pages stored.", stored["pages"]),
-            "dpip_archives": ("Archives stored.", stored["archives"]),
-            "dpip_archive_bytes": ("Bytes of the stored archives.", stored["archive_bytes"]),
-            "dpip_upstream_questions": (
-                "Requests to upstream for project pages since start.",
-                self.core.pages.requests,
-            ),
-            "dpip_upstream_transfers": (
-                "File downloads started since start.",
-                self.core.origin.transfers,
-            ),
-            "dpip_ready": (
-                "1 if the node is ready, else 0; see /readyz.",
-                not self.core.readiness.problems(),
-            ),
-            "dpip_disk_free_bytes": (
-                "Free bytes on the disk of the node's home.",
-                disk.free,
-            ),
-            "dpip_disk_size_bytes": ("Size of the disk of the node's home.", disk.total),
-            "dpip_time_seconds": ("The node's clock, in seconds since 1970.", time.time()),
-        }
-        if not self.core.settings.offline:
-            values["dpip_upstream_up"] = (
-                "1 if the upstream index answered the last request, else 0.",
-                self.core.index.upstream.health.failure is None,
-            )
-        for name, (text, value) in values.items():
-            Gauge(name, text, registry=registry).set(value)
-        registry.register(self)
-        registry.register(_Collected(more))
-        return generate_latest(registry), CONTENT_TYPE_LATEST
-
-    def collect(self) -> Iterable[Metric]:
-        """Yield the metrics with labels."""
-        requests = HistogramMetricFamily(
-            "dpip_request_duration_seconds",
-            "Time to answer a request, until its last byte, by the first part of its path.",
-            labels=["route"],
-        )
-        bounds = [*map(str, BUCKETS), "+Inf"]
-        for route, durations in sorted(self.stats.durations.items()):
-            counts = list(zip(bounds, accumulate(durations.buckets), strict=True))
-            requests.add_metric([route], counts, durations.total)
-        yield requests
-        errors = CounterMetricFamily("dpip_errors", "Error responses by kind.", labels=["error"])
-        for slug, count in sorted(self.stats.errors.items()):
-            errors.add_metric([slug], count)
-        yield errors
-        responses = CounterMetricFamily(
-            "dpip_requests", "Requests by route and HTTP status.", labels=["route", "status"]
-        )
-        for (route, status), count in sorted(self.stats.responses.items()):
-            responses.add_metric([route, str(status)], count)
-        yield responses
-        yield CounterMetricFamily(
-            "dpip_package_requests", "Requests for pages and files.", self.stats.package_requests
-        )
-        yield CounterMetricFamily(
-            "dpip_package_failures",
-            "Requests for pages and files that failed because of the node or upstream.",
-            self.stats.package_failures,
-        )
-        faults = CounterMetricFamily(
-            "dpip_faults", "Faults that the node worked around; see its log.", labels=["fault"]
-        )
-        for fault, count in logged_faults().items():
-            faults.add_metric([fault], count)
-        yield faults
-        problems = GaugeMetricFamily(
-            "dpip_problem", "1 if this part of the node is not ready, else 0.", labels=["part"]
-        )
-        parts = {problem.part for problem in self.core.readiness.problems()}
-        for part in sorted({"background", "disk", "routes", "upstream", *parts}):
-            problems.add_metric([part], part in parts)
-        yield problems
-        tasks = GaugeMetricFamily(
-            "dpip_background_task_up", "1 if a background task is healthy, else 0.", labels=["task"]
-        )
-        failing = self.core.supervisor.failing
-        for name in sorted({*self.core.supervisor.tasks, *failing}):
-            tasks.add_metric([name], name not in failing)
-        yield tasks
-        yield from _savings_metrics(self.core.traffic)
+    def _exposition(self, more: list[Metric]) -> bytes:
+        metrics = [
+            *ProcessCollector(registry=None).collect(),
+            *self.stats.registry.collect(),
+            *_activity(self.core),
+            *_health(self.core),
+            *_savings(self.core.traffic),
+            *more,
+        ]
+        return generate_latest(_Collected(metrics))
 
 
-def _savings_metrics(traffic: Traffic) -> Iterable[Metric]:
+def _activity(core: NodeCore) -> Iterator[Metric]:
+    stored, disk = totals(core.stored.catalog), shutil.disk_usage(core.settings.home)
+    yield GaugeMetricFamily("dpip_pages", "Project pages stored.", stored["pages"])
+    yield GaugeMetricFamily("dpip_archives", "Archives stored.", stored["archives"])
+    yield GaugeMetricFamily(
+        "dpip_archive_bytes", "Bytes of the stored archives.", stored["archive_bytes"]
+    )
+    yield GaugeMetricFamily(
+        "dpip_upstream_questions",
+        "Requests to upstream for project pages since start.",
+        core.pages.requests,
+    )
+    yield GaugeMetricFamily(
+        "dpip_upstream_transfers", "File downloads started since start.", core.origin.transfers
+    )
+    yield GaugeMetricFamily(
+        "dpip_disk_free_bytes", "Free bytes on the disk of the node's home.", disk.free
+    )
+    yield GaugeMetricFamily(
+        "dpip_disk_size_bytes", "Size of the disk of the node's home.", disk.total
+    )
+    yield GaugeMetricFamily(
+        "dpip_time_seconds", "The node's clock, in seconds since 1970.", time.time()
+    )
+
+
+def _health(core: NodeCore) -> Iterator[Metric]:
+    parts, failing = {one.part for one in core.readiness.problems()}, core.supervisor.failing
+    yield GaugeMetricFamily("dpip_ready", "1 if the node is ready, else 0; see /readyz.", not parts)
+    if not core.settings.offline:
+        yield GaugeMetricFamily(
+            "dpip_upstream_up",
+            "1 if the upstream index answered the last request, else 0.",
+            core.index.upstream.health.failure is None,
+        )
+    faults = CounterMetricFamily(
+        "dpip_faults", "Faults that the node worked around; see its log.", labels=["fault"]
+    )
+    yield _with_values(faults, logged_faults())
+    problems = GaugeMetricFamily(
+        "dpip_problem", "1 if this part of the node is not ready, else 0.", labels=["part"]
+    )
+    yield _with_values(problems, {part: part in parts for part in _PARTS})
+    tasks = GaugeMetricFamily(
+        "dpip_background_task_up", "1 if a background task is healthy, else 0.", labels=["task"]
+    )
+    names = {*core.supervisor.tasks, *failing}
+    yield _with_values(tasks, {name: name not in failing for name in names})
+
+
+def _savings(traffic: Traffic) -> Iterator[Metric]:
+    total = traffic.total
     served = CounterMetricFamily(
         "dpip_served_bytes", "Bytes of files by their source.", labels=["source"]
     )
-    for source in SOURCES:
-        served.add_metric([source], traffic.total[source])
-    yield served
+    yield _with_values(served, {source: total[source] for source in SOURCES})
     missed = CounterMetricFamily(
         "dpip_missed_bytes", "Bytes from upstream, by why no peer sent them.", labels=["reason"]
     )
-    for reason in MissReason:
-        missed.add_metric([reason.name.lower()], traffic.total[reason.name])
-    yield missed
+    yield _with_values(missed, {reason.name.lower(): total[reason.name] for reason in MissReason})
     ratio = GaugeMetricFamily(
         "dpip_savings_ratio", "Share of this month's bytes from peers or the cache."
     )
     if (percent := traffic.summary(time.time()).percent) is not None:
         ratio.add_metric([], percent / 100)
     yield ratio
+
+
+def _with_values(
+    metric: CounterMetricFamily | GaugeMetricFamily, values: Mapping[str, float]
+) -> Metric:
+    """Return a metric that has one label, with a sample for each value of that."""
+    for label, value in sorted(values.items()):
+        metric.add_metric([label], value)
+    return metric
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -93,14 +93,14 @@ class RequestMonitor:
             self._stats.recent.add(request, began, refused)
 
     def _note_broken_off(self, path: str, error: DpipError) -> None:
-        self._stats.errors[error.slug] += 1
+        self._stats.errors.labels(error.slug).inc()
         cause = f"broke off {path}: {error.slug}"
         log.warning("broke off %s: %s", path, error.message, extra={"cause": cause})
 
     def _note_error(self, asked: str, response: ErrorResponse) -> None:
         """Count an error response, and log it unless it is the client's fault."""
         error, status = response.error, response.status_code
-        self._stats.errors[error.slug] += 1
+        self._stats.errors.labels(error.slug).inc()
         if status < 500 and not isinstance(error, UpstreamInvalid | UpstreamUnavailable):
             return
         log.warning(
