@@ -12,6 +12,7 @@ import urllib.request
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -24,10 +25,9 @@ from tests.simple.asking import request_for
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
-from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.ipfs.cid import CID, RAW
 from dpip.node.access.access_control import Readers
-from dpip.node.access.private_packages import BlockAccessControl
+from dpip.node.access.private_packages import BlockAccessControl, PackageAccess
 from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
@@ -182,10 +182,12 @@ def test_cached_answers_about_private_files_are_dropped() -> None:
         given.append("answer")
         return Response()
 
-    control = BlockAccessControl(
-        cast("PrivateFiles", Grows), Readers((), lambda _: False), lambda _: True,
-        full=public, public=public, forget=lambda: given.append("forget"),
-    )  # fmt: skip
+    access = SimpleNamespace(
+        index=SimpleNamespace(private_files=Grows),
+        readers=Readers((), lambda _: False),
+        clear_block_caches=lambda: given.append("forget"),
+    )
+    control = BlockAccessControl(cast("PackageAccess", access), full=public, public=public)
 
     def ask() -> None:
         asyncio.run(control.answer(request_for(client="10.0.0.1")))

@@ -49,7 +49,6 @@ class NodeApplication:
             core.access,
             core.owner,
             core.pages,
-            core.files,
             rules=extensions.rules,
             remote_blocks=extensions.remote_blocks,
             before_packages=[self.shared_home.require_current, *extensions.before_packages],

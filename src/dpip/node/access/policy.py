@@ -1,7 +1,7 @@
 """The policy of a node: who may get what, under access control, blocks and the cooldown.
 
 No handler decides this by itself. Each route names an `Access` rule, and its handler is built
-over a `View`: the pages, files and blocks that one kind of caller may have. There are two, for
+over a `View`: the pages and blocks that one kind of caller may have. There are two, for
 readers of private packages and for everybody else. Neither has what the guard withholds.
 If upstream needs a login, everybody else gets no package at all (`cache/sharing.py`).
 """
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import checked_throughout
-from dpip.node.access.private_packages import PublicPages, without_sharing
+from dpip.node.access.private_packages import BlockAccessControl, PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.rules import ReleaseRules
     from dpip.simple.page import PageSource
-    from dpip.simple.repository import FileSource
 
     Endpoint = Callable[..., Awaitable[Response]]
     """A handler that takes arguments after the request: what the path says, such as a name."""
@@ -61,7 +60,6 @@ class View:
 
     is_reader: bool
     pages: PageSource
-    files: FileSource
     blocks: Blockstore
 
 
@@ -96,7 +94,6 @@ class Policy:
         access: PackageAccess,
         owner: Owner,
         pages: PageSource,
-        files: FileSource,
         *,
         rules: ReleaseRules,
         remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = (),
@@ -113,13 +110,9 @@ class Policy:
                 blocks = with_remote(blocks)
             return rules.guard_blocks(blocks)
 
-        self.readers = View(True, pages, access.reader_files(files), guarded(access.reader_blocks))
-        self.everybody = View(
-            False,
-            PublicPages(pages, access.index.is_private),
-            access.public_files(files),
-            guarded(access.public_blocks),
-        )
+        self.readers = View(True, pages, guarded(access.reader_blocks))
+        public_pages = PublicPages(pages, access.index.is_private)
+        self.everybody = View(False, public_pages, guarded(access.public_blocks))
 
     def with_valid_logins(self, handler: Handler, routes: Sequence[Route] = ()) -> Handler:
         """Answer 401 to a request with a login that is not valid, whatever it asks for.
@@ -177,12 +170,12 @@ class Policy:
             case Access.PROJECTS:
                 return by_caller
             case Access.FILE_FACTS:
-                return self._access.files(by_caller)
+                return partial(self._access.file, by_caller)
             case Access.FILES:
-                return self._access.files(self._rules.guard_files(OWN_INDEX, by_caller))
+                return partial(self._access.file, self._rules.guard_files(OWN_INDEX, by_caller))
             case Access.BLOCKS:
-                blocks = self._access.blocks(full, public, self._clear_caches)
-                return self._rules.guard_gateway(blocks, self._clear_caches)
+                blocks = BlockAccessControl(self._access, full=full, public=public).answer
+                return self._rules.guard_gateway(blocks, self._access.clear_block_caches)
             case Access.ADMIN:
                 return for_admin
 
@@ -206,10 +199,6 @@ class Policy:
             return without_sharing(await answer())
         # This very request may make the node find a login in the keyring.
         return await checked_throughout(answer(), require_admission)
-
-    def _clear_caches(self) -> None:
-        for forget in self._access.block_caches:
-            forget()
 
 
 def nothing_at(request: Request) -> FileNotFound:

@@ -30,19 +30,17 @@ from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.server import RequestedFile
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+    from collections.abc import AsyncIterator, Callable, Sequence
 
     from starlette.requests import Request
 
     from dpip.base.handlers.responses import Handler
-    from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.client.ipc.owner import Owner
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageRequest, PageSource
-    from dpip.simple.repository import ArrivingFile, FileSource, WholeFile
-    from dpip.simple.server import FileHandler, ServeFile
+    from dpip.simple.server import FileHandler
     from dpip.store.stores import Stores
 
 
@@ -55,12 +53,12 @@ class PackageAccess:
         self.tokens: Sequence[Callable[[str], bool]] = ()
         """Who knows valid tokens besides the owner's."""
         self.block_caches: list[Callable[[], None]] = []
-        """Each is called to clear a cache when blocks become private or are blocked."""
+        """Each clears one cache; see `clear_block_caches`."""
         self.readers = Readers(
             settings.private_readers, self._is_token, partial(has_session, owner)
         )
-        private_files = index.private_files
-        self.copies = PublicCopies(
+        self._private_files = private_files = index.private_files
+        self._copies = PublicCopies(
             private_files, index.files, max_size=settings.max_file_size, offline=settings.offline
         )
         self.public_blocks = PublicBlocks(stored.contents, private_files)
@@ -74,138 +72,63 @@ class PackageAccess:
         """Return whether a request may have any package at all; see `cache/sharing.py`."""
         return not self.index.is_restricted() or self.readers.is_allowed(request)
 
-    def files(self, serve: FileHandler) -> ServeFile:
-        """Return `serve` with access control."""
-        files, by_owner = self.index.private_files, partial(has_token, self._owner)
-        return FileAccessControl(serve, files, self.readers, self.copies, by_owner).answer
+    def clear_block_caches(self) -> None:
+        """Forget cached answers about blocks, because more of them are private or blocked now."""
+        for forget in self.block_caches:
+            forget()
 
-    def public_files(self, files: FileSource) -> FileSource:
-        """Return `files` without private ones."""
-        return RestrictedFiles(files, self.index.private_files.is_private, self.copies.is_public)
-
-    def reader_files(self, files: FileSource) -> FileSource:
-        """Return `files` without those that only the owner may read."""
-        owner_files = self.index.private_files.owner_files
-        return RestrictedFiles(files, owner_files.__contains__, self.copies.release)
-
-    def blocks(
-        self, full: Handler, public: Handler, forget: Callable[[], None] = lambda: None
-    ) -> Handler:
-        """Return a handler that is `full` for readers, and `public` for everybody else.
-
-        `forget` drops the cached answers of `public`. It is called when more files became private.
-        """
-        private_files, readers = self.index.private_files, self.readers
-        return BlockAccessControl(
-            private_files, readers, self.public_blocks.has, full=full, public=public, forget=forget
-        ).answer
-
-
-class FileAccessControl:
-    """Hands a request for a file to `serve`, if the caller may have the file."""
-
-    def __init__(
-        self,
-        serve: FileHandler,
-        private_files: PrivateFiles,
-        readers: Readers,
-        copies: PublicCopies,
-        is_owner: Callable[[Request], bool],
-    ) -> None:
-        self._is_owner = is_owner
-        self._serve = serve
-        self._private_files = private_files
-        self._readers = readers
-        self._copies = copies
-
-    async def answer(self, request: Request, key: str, filename: str) -> Response:
-        """Return a file. For everybody but readers, private files do not exist."""
+    async def file(self, serve: FileHandler, request: Request, key: str, filename: str) -> Response:
+        """Have `serve` send a file. For everybody but readers, private files do not exist."""
         try:
-            return await self._answer(request, key, filename)
+            return await self._file(serve, request, RequestedFile.of(request, key, filename))
         except FileNotFound as error:
-            if self._readers.is_allowed(request):
+            if self.readers.is_allowed(request):
                 raise
             # For all missing files, so that it tells nothing. Tools show only the message.
             message = f"{error.message}; private files need `dpip join`, or a token"
             raise type(error)(message, hint=error.hint, **error.context) from None
 
-    async def _answer(self, request: Request, key: str, filename: str) -> Response:
-        file, is_cross_site = RequestedFile.of(request, key, filename), request.get(CROSS_SITE)
-        if not self._private_files.is_private(key):
+    async def _file(self, serve: FileHandler, request: Request, file: RequestedFile) -> Response:
+        is_cross_site = request.get(CROSS_SITE)
+        if not self._private_files.is_private(file.key):
             if is_cross_site:
                 # Otherwise a web page could make the node download gigabytes.
                 file = replace(file, only_stored=True)
-            return await self._serve(request, file)
+            return await serve(request, file)
         if await self._may_read(request, file):
-            return without_sharing(await self._serve(request, file))
+            return without_sharing(await serve(request, file))
         if file.only_stored:
             return Response(None, 504)
-        if not is_cross_site and await self._copies.is_public(key):
-            return await self._serve(request, file)
+        if not is_cross_site and await self._copies.is_public(file.key):
+            return await serve(request, file)
         raise FileNotFound(f"no page lists a file {file.archive_name!r} with that hash")
 
     async def _may_read(self, request: Request, file: RequestedFile) -> bool:
-        if not self._readers.is_allowed(request) or header(request, PUBLIC_ONLY.encode()):
+        if not self.readers.is_allowed(request) or header(request, PUBLIC_ONLY.encode()):
             return False
-        if file.key not in self._private_files.owner_files or self._is_owner(request):
+        if file.key not in self._private_files.owner_files or has_token(self._owner, request):
             return True
         return not file.only_stored and await self._copies.release(file.key)
 
-
-class RestrictedFiles:
-    """A FileSource without the files whose keys are hidden.
-
-    `has_copy` returns whether the node's own index has such a file too, which then is not hidden.
-    """
-
-    def __init__(
-        self,
-        files: FileSource,
-        is_hidden: Callable[[str], bool],
-        has_copy: Callable[[str], Awaitable[bool]],
-    ) -> None:
-        self._files = files
-        self._is_hidden = is_hidden
-        self._has_copy = has_copy
-
-    def whole(self, key: str, filename: str) -> WholeFile | None:
-        """Return the file if it is complete on disk."""
-        return None if self._is_hidden(key) else self._files.whole(key, filename)
-
-    async def open(self, key: str, filename: str) -> WholeFile | ArrivingFile:
-        """Return the file, fetching it if need be."""
-        await self._check(key, filename)
-        return await self._files.open(key, filename)
-
-    async def metadata(self, key: str, filename: str) -> bytes:
-        """Return the wheel's METADATA bytes."""
-        await self._check(key, filename)
-        return await self._files.metadata(key, filename)
-
-    async def _check(self, key: str, filename: str) -> None:
-        if self._is_hidden(key) and not await self._has_copy(key):
+    async def require_visible(self, key: str, filename: str, *, is_reader: bool) -> None:
+        """Raise FileNotFound for a file that is not for all readers, or else not for everybody."""
+        files, copies = self._private_files, self._copies
+        if is_reader:
+            is_hidden = key in files.owner_files and not await copies.release(key)
+        else:
+            is_hidden = files.is_private(key) and not await copies.is_public(key)
+        if is_hidden:
             raise FileNotFound(f"no page lists a file {filename!r} with that hash")
 
 
 class BlockAccessControl:
     """Serves readers by a handler over all blocks, others by one over the public blocks."""
 
-    def __init__(
-        self,
-        private_files: PrivateFiles,
-        readers: Readers,
-        is_public: Callable[[CID], bool],
-        *,
-        full: Handler,
-        public: Handler,
-        forget: Callable[[], None],
-    ) -> None:
-        self._private_files = private_files
-        self._readers = readers
-        self._is_public = is_public
+    def __init__(self, access: PackageAccess, *, full: Handler, public: Handler) -> None:
+        self._access = access
+        self._private_files = access.index.private_files
         self._full = full
         self._public = public
-        self._forget = forget
         self._stamp = 0
 
     async def answer(self, request: Request) -> Response:
@@ -215,8 +138,8 @@ class BlockAccessControl:
         await asyncio.to_thread(self._private_files.scan_blocks)
         if self._stamp != self._private_files.version:
             self._stamp = self._private_files.version
-            self._forget()
-        if not self._readers.is_allowed(request):
+            self._access.clear_block_caches()
+        if not self._access.readers.is_allowed(request):
             return await self._public(request)
         is_public = await asyncio.to_thread(self._leads_to_public, requested_path(request))
         response = await self._full(request)
@@ -233,7 +156,7 @@ class BlockAccessControl:
             return True
         # An identity CID holds its content. With another codec that could link to private blocks.
         is_whole = cid.codec == RAW and inline(cid) is not None
-        return is_whole or self._is_public(cid)
+        return is_whole or self._access.public_blocks.has(cid)
 
 
 # Access to private projects: readers see them, for everybody else they do not exist.

@@ -139,5 +139,5 @@ class _RulesOfView:
     async def metadata(self, key: str, filename: str) -> bytes:
         if self.view.is_reader and key not in self.core.stored.owner_files:
             return await self.core.files.any_metadata(key, filename)
-        # The files of the view check whether this one is private.
-        return await self.view.files.metadata(key, filename)
+        await self.core.access.require_visible(key, filename, is_reader=self.view.is_reader)
+        return await self.core.files.metadata(key, filename)
