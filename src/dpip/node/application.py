@@ -18,6 +18,7 @@ from dpip.node.monitoring.metrics import Metrics, RequestStats
 from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import DeletionExplainer, Refusals
 from dpip.node.monitoring.status import Status
+from dpip.node.relay.host_paths import HostPaths
 from dpip.node.relay.relay import Relay
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_home import SharedHome
@@ -53,20 +54,9 @@ class NodeApplication:
             remote_blocks=extensions.remote_blocks,
             before_packages=[self.shared_home.require_current, *extensions.before_packages],
         )
-        self._packages = PackageHandlers(core, extensions.rules)
+        self._packages = PackageHandlers(core)
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)
-        self.relay = Relay(
-            core.settings,
-            core.index,
-            core.pages,
-            extensions.rules,
-            core.defaults,
-            digest_urls=self._packages.digest_urls(),
-            files=core.files,
-            own=self._packages.host_paths(self._serve_file, policy.readers),
-            is_owner=policy.is_owner,
-            traffic=core.traffic,
-        )
+        self.relay = Relay(core, HostPaths(core, policy.readers, self._serve_file))
         self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes())
         self._stats.routes = frozenset(route.first_segment for route in self.routes)
         self.asgi = self._asgi()
@@ -82,8 +72,8 @@ class NodeApplication:
             # Only the owner has a proxy, and the owner is a reader.
             if view.is_reader:
                 return self.relay.answer
-            own = built.host_paths(self._serve_file, view)
-            return partial(self.relay.answer_without_proxy, own, is_reader=False)
+            own = HostPaths(self._core, view, self._serve_file)
+            return partial(self.relay.answer_without_proxy, own)
 
         def provenance(_: View) -> Endpoint:
             return built.attestations().of_download

@@ -17,11 +17,12 @@ from dpip.client.ipc.owner import Owner
 from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.admin.operations import StateChanges
+from dpip.node.default_indexes import DefaultIndexes
 from dpip.node.index import Index
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.node.pages import Pages
 from dpip.node.readiness import Readiness
-from dpip.node.relay.default_indexes import DefaultIndexes
+from dpip.node.rules import ReleaseRules
 from dpip.node.supervisor import Supervisor
 from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import may_rebuild, rebuild_archive
@@ -62,6 +63,8 @@ class NodeCore:
         hosts = PublicHosts([*settings.public_hosts, *of_team])
         self.defaults = DefaultIndexes(index, catalog, hosts, is_chosen=bool(settings.index_url))
         self.access = PackageAccess(settings, stored, index, owner=self.owner)
+        self.rules = ReleaseRules()
+        """What is withheld. `Node` puts those of its features here before it builds handlers."""
         self.changes = StateChanges(stored, index)
         self.pages = Pages(settings, stored, index)
 

@@ -60,7 +60,7 @@ class Node:
         if extensions.metadata_peers is not None:
             core.files.share_metadata = extensions.metadata_peers
         core.access.tokens = extensions.reader_tokens
-        core.changes.rules = extensions.rules
+        core.rules = core.changes.rules = extensions.rules
 
     def prepare(self, url: str) -> None:
         """Tell the features at which `url` the node listens, before anybody else learns that."""

@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from dpip.features.peers.service import PeersService
     from dpip.features.team.service import TeamService
     from dpip.features.web.visitors import Visitor
+    from dpip.node.default_indexes import DefaultIndexes
     from dpip.node.index import Index
     from dpip.node.maintenance.schedule import StoreMaintenance
     from dpip.node.readiness import Readiness
-    from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.settings import Settings
     from dpip.store.stores import Stores
 

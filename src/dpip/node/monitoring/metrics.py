@@ -37,7 +37,7 @@ _PARTS = ("background", "disk", "routes", "upstream")
 _PACKAGE_ROUTES = frozenset({"simple", "files", "packages", "pypi", "upstream"})
 
 # Otherwise each counter would come with a second series, for the time at which it was created.
-prometheus_client.disable_created_metrics()
+prometheus_client.disable_created_metrics()  # type: ignore[no-untyped-call]
 
 
 class RequestStats:

@@ -23,8 +23,7 @@ from dpip.store.catalog.url_contents import has_had_login, last_content, note_lo
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
+    from dpip.node.core import NodeCore
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.simple.page import Validators
@@ -41,10 +40,10 @@ class UsableCopy(NamedTuple):
 class DirectUrls:
     """Knows what the URLs of archives have."""
 
-    def __init__(self, index: Index, pages: Pages, connections: ToolConnections) -> None:
-        self._index = index
-        self._catalog = pages.upstream.catalog
-        self._nearest = pages.nearest
+    def __init__(self, core: NodeCore, connections: ToolConnections) -> None:
+        self._index = core.index
+        self._catalog = core.stored.catalog
+        self._nearest = core.pages.nearest
         self._connections = connections
 
     async def usable_copy(self, request: ToolRequest) -> UsableCopy | None:

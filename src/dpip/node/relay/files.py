@@ -36,7 +36,7 @@ from dpip.ipfs.archive import is_sha256
 from dpip.node.relay.direct_urls import DirectUrls
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages
 from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
-from dpip.node.relay.files_by_hash import join_with_page, record_at
+from dpip.node.relay.files_by_hash import join_with_page, key_in_url, record_at
 from dpip.node.relay.pages import PageAddress
 from dpip.simple.model import is_valid_filename
 from dpip.simple.repository import (
@@ -63,17 +63,10 @@ from dpip.store.catalog.page_values import offered
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.base.timeouts import Timeouts
-    from dpip.cache.files.files import Files
-    from dpip.cache.files.traffic import Traffic
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
+    from dpip.node.core import NodeCore
     from dpip.node.relay.connections import ToolConnections
-    from dpip.node.relay.default_indexes import DefaultIndexes
-    from dpip.node.relay.files_by_hash import DigestUrls
     from dpip.node.relay.pages import RelayedPages
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page
     from dpip.store.catalog.file_records import FileRecord
 
@@ -94,35 +87,20 @@ class _Listed(NamedTuple):
 
 
 class RelayedFiles:
-    """Gets files for tools. `files` are those of the node's own index."""
+    """Gets files for tools."""
 
-    def __init__(
-        self,
-        index: Index,
-        pages: Pages,
-        rules: ReleaseRules,
-        defaults: DefaultIndexes,
-        *,
-        connections: ToolConnections,
-        relayed_pages: RelayedPages,
-        digest_urls: DigestUrls,
-        files: Files,
-        traffic: Traffic,
-        timeouts: Timeouts,
-    ) -> None:
-        self._timeouts = timeouts
-        self._index = index
-        self._pages = pages
-        self._rules = rules
-        self._catalog = pages.upstream.catalog
-        self._defaults = defaults
+    def __init__(self, core: NodeCore, connections: ToolConnections, pages: RelayedPages) -> None:
+        self._core = core
+        self._index = core.index
+        self._pages = core.pages
+        self._rules = core.rules
+        self._catalog = core.stored.catalog
+        self._defaults = core.defaults
+        self._offline = core.settings.offline
         self._connections = connections
-        self._relayed_pages = relayed_pages
-        self.direct_urls = DirectUrls(index, pages, connections)
-        self._digest_urls = digest_urls
-        self._files = {OWN_INDEX: files}
-        self._traffic = traffic
-        self._offline = index.upstream.is_offline
+        self._relayed_pages = pages
+        self.direct_urls = DirectUrls(core, connections)
+        self._files = {OWN_INDEX: core.files}
 
     async def answer(self, request: ToolRequest, name: str) -> Response:
         """Return a file of a project. Raises NotForPackages to leave it to the host."""
@@ -234,7 +212,7 @@ class RelayedFiles:
         """Return the key that the digest in a request's URL gives, unless a page is to be used."""
         if request.context.read_from or not self._may_share(request):
             return None
-        key = self._digest_urls.key_of(request.url, name)
+        key = key_in_url(self._core, request.url, name)
         if key is None or is_sha256(key):
             return key
         # A stored page gives the SHA-256, by which more sources know the file.
@@ -546,7 +524,7 @@ class RelayedFiles:
             renews_links=False,
         )
         guarded = self._rules.guard_files(OWN_INDEX if judged_as_own else url, server.answer)
-        serve = counting_hits(guarded, self._traffic)
+        serve = counting_hits(guarded, self._core.traffic)
         http = request.http
         try:
             return await serve(http, RequestedFile.of(http, file.key, request.filename))
@@ -608,9 +586,8 @@ class RelayedFiles:
         """Return whether the page of a file may be too old to show a quarantine."""
         # The guard rechecks upstream's pages. Those of other indexes may need the tool's login.
         confirmed_at = self._catalog.for_index(file.index_url).confirmed_at(file.project)
-        return (
-            file.index_url != OWN_INDEX and confirmed_at < time.time() - self._timeouts.served_page
-        )
+        is_old = confirmed_at < time.time() - self._core.settings.timeouts.served_page
+        return file.index_url != OWN_INDEX and is_old
 
     async def _note_unlisted(self, request: ToolRequest, name: str) -> FileRecord | None:
         """Note a file as deleted if its page, which was just fetched, lacks it."""

@@ -7,7 +7,7 @@ others, which are for the owner of the home alone.
 `record_at` makes the record of such a file. For a tool behind the proxy, `files.py` chooses which
 of the two indexes gets it.
 
-The hash is a SHA-256 that a command gives, or the digest in a URL of the public index. `DigestUrls`
+The hash is a SHA-256 that a command gives, or the digest in a URL of the public index. `key_in_url`
 decides when that digest is enough, both for the relay (`files.py`) and for tools that ask the node
 without a proxy (`PublicIndexFiles`). That class is for the one public index, pip's default. The
 other hosts in the setting `public_hosts` are answered by `public_indexes.py`.
@@ -40,13 +40,8 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.cache.files.files import Files
-    from dpip.cache.files.traffic import Traffic
-    from dpip.node.index import Index
+    from dpip.node.core import NodeCore
     from dpip.node.pages import Pages
-    from dpip.node.relay.default_indexes import DefaultIndexes
-    from dpip.node.rules import ReleaseRules
-    from dpip.store.stores import Stores
 
 
 def record_at(
@@ -62,45 +57,29 @@ def record_at(
     return FileRecord(key, filename, name, url, sha256, index_url=index_url)
 
 
-class DigestUrls:
-    """Finds the files of the public index by the digest in their URL."""
+def key_in_url(core: NodeCore, url: str, name: str) -> str | None:
+    """Return the key of a project's file at a URL; None if only its page can say.
 
-    def __init__(
-        self, index: Index, defaults: DefaultIndexes, stored: Stores, rules: ReleaseRules
-    ) -> None:
-        self._index = index
-        self._defaults = defaults
-        self._catalog = stored.catalog
-        self._rules = rules
-        self._has_bucket = isinstance(stored.contents.files, SharedArchiveStore)
-
-    async def are_upstreams(self) -> bool:
-        """Return whether upstream is the public index itself, with nothing put in its place."""
-        defaults = self._defaults
-        await defaults.load()
-        return defaults.is_public_index(defaults.roots[0]) and not self._index.is_composed
-
-    def key_of(self, url: str, name: str) -> str | None:
-        """Return the key of a project's file at a URL; None if only its page can say.
-
-        It is the SHA-256 if the file is stored. Call `DefaultIndexes.load` before.
-        """
-        path, public = DigestPath.of(url), self._defaults.public
-        if path is None or public is None or origin(url) != origin(f"https://{public.files}"):
-            return None
-        if project_from_filename(path.filename) != name:
-            # It is a metadata file, which has the digest of its wheel in its URL.
-            return None
-        if not self._defaults.is_public_url(url):
-            # The user does not want these files shared, as those without a page would be.
-            return None
-        if self._index.is_private(name) or self._rules.need_page(name):
-            return None
-        if (sha256 := self._catalog.sha256_of(path.key)) and self._catalog.is_stored(sha256):
-            # The same bytes may have been uploaded since, and a hash is no permission.
-            return None if self._index.private_files.is_private(sha256) else sha256
-        # Other homes may have put the file into the bucket, where only its SHA-256 finds it.
-        return None if self._has_bucket else path.key
+    It is the SHA-256 if the file is stored. Call `DefaultIndexes.load` before.
+    """
+    path, public = DigestPath.of(url), core.defaults.public
+    if path is None or public is None or origin(url) != origin(f"https://{public.files}"):
+        return None
+    if project_from_filename(path.filename) != name:
+        # It is a metadata file, which has the digest of its wheel in its URL.
+        return None
+    if not core.defaults.is_public_url(url):
+        # The user does not want these files shared, as those without a page would be.
+        return None
+    if core.index.is_private(name) or core.rules.need_page(name):
+        return None
+    catalog = core.stored.catalog
+    if (sha256 := catalog.sha256_of(path.key)) and catalog.is_stored(sha256):
+        # The same bytes may have been uploaded since, and a hash is no permission.
+        return None if core.index.private_files.is_private(sha256) else sha256
+    # Other homes may have put the file into the bucket, where only its SHA-256 finds it.
+    has_bucket = isinstance(core.stored.contents.files, SharedArchiveStore)
+    return None if has_bucket else path.key
 
 
 class PublicIndexFiles:
@@ -109,39 +88,28 @@ class PublicIndexFiles:
     It sends only what everybody may have, so all callers can share it.
     """
 
-    def __init__(
-        self,
-        urls: DigestUrls,
-        index: Index,
-        pages: Pages,
-        rules: ReleaseRules,
-        *,
-        files: Files,
-        traffic: Traffic,
-    ) -> None:
-        self._urls = urls
-        self._index = index
-        self._pages = pages
-        self._rules = rules
-        self._catalog = pages.upstream.catalog
-        self._files = files.for_index(self._catalog.for_index(PUBLIC_URLS))
-        self._traffic = traffic
+    def __init__(self, core: NodeCore) -> None:
+        self._core = core
+        self._pages = core.pages
+        self._catalog = core.stored.catalog
+        self._files = core.files.for_index(self._catalog.for_index(PUBLIC_URLS))
 
     async def answer(self, http: Request, location: str) -> Response | None:
         """Return the file at a location, such as "host/packages/…"; None to look for its page."""
+        core = self._core
         url, filename = f"https://{quote(location)}", location.rpartition("/")[2]
         name = project_from_filename(filename)
-        if name is None or DigestPath.of(url) is None or not await self._urls.are_upstreams():
+        if name is None or DigestPath.of(url) is None or not await self._is_upstream():
             return None
-        if (key := self._urls.key_of(url, name)) is None:
+        if (key := key_in_url(core, url, name)) is None:
             return None
         file, is_stored = RequestedFile.of(http, key, filename), is_sha256(key)
         if not is_stored and (file.only_stored or self._is_listed(name, filename)):
             return None
         resources(http).enter_context(self._pages.writes.answering())
-        files = self._files.for_file(record_at(url, name, filename, key), self._index.files)
+        files = self._files.for_file(record_at(url, name, filename, key), core.index.files)
         server = FileServer(pages=self._pages, files=files, renews_links=False)
-        serve = counting_hits(self._rules.guard_files(OWN_INDEX, server.answer), self._traffic)
+        serve = counting_hits(core.rules.guard_files(OWN_INDEX, server.answer), core.traffic)
         try:
             response = await serve(http, file)
         except (FileNotFound, UpstreamUnavailable):
@@ -151,6 +119,12 @@ class PublicIndexFiles:
         # Only now: strangers can make up names faster than their pages are fetched.
         self._pages.writes.fetch_later((OWN_INDEX, name), partial(self._look_up, name, filename))
         return response
+
+    async def _is_upstream(self) -> bool:
+        """Return whether upstream is the public index itself, with nothing put in its place."""
+        defaults = self._core.defaults
+        await defaults.load()
+        return defaults.is_public_index(defaults.roots[0]) and not self._core.index.is_composed
 
     async def _look_up(self, name: str, filename: str) -> None:
         """Fetch the page of a file that has been served, unless a stored one lists it."""

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.default_indexes import DefaultIndexes
     from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
 

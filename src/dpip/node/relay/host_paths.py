@@ -15,15 +15,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 from dpip.base.http.urls import location_of
 from dpip.client.ipc.relay_protocol import FOLLOWED_PROJECT
 from dpip.node.access.access_control import CROSS_SITE
+from dpip.node.access.sessions import has_token
+from dpip.node.default_indexes import JSON_API
 from dpip.node.extended_pages import ExtendedPages
-from dpip.node.relay.default_indexes import JSON_API
 from dpip.node.relay.errors import NotFollowed, NotForPackages
+from dpip.node.relay.files_by_hash import PublicIndexFiles
 from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest, relative_prefix
 from dpip.node.relay.responses import with_notes
 from dpip.simple.codecs import render
@@ -46,85 +48,42 @@ from dpip.simple.server import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.node.access.policy import View
+    from dpip.node.core import NodeCore
     from dpip.node.index import StandInFiles
-    from dpip.node.relay.default_indexes import DefaultIndexes
-    from dpip.node.relay.files_by_hash import PublicIndexFiles
     from dpip.node.relay.host_links import Links
     from dpip.simple.codecs import RenderedPage
     from dpip.simple.model import Project
-    from dpip.simple.page import Page, PageSource
-    from dpip.simple.routing import Routes
-    from dpip.simple.server import RenderedPages, ServeFile
-    from dpip.store.catalog.catalog import Catalog
+    from dpip.simple.page import Page
+    from dpip.simple.server import ServeFile
     from dpip.store.catalog.file_records import FileRecord
-
-
-class HostRules(Protocol):
-    """What one kind of caller may get from the node's own index, or from a host."""
-
-    @property
-    def for_readers(self) -> bool:
-        """Whether the callers may read private packages."""
-        ...
-
-    def is_owner(self, request: Request) -> bool:
-        """Return whether a request has the owner's token."""
-        ...
-
-    def is_private(self, name: str) -> bool:
-        """Return whether a project has another source than upstream."""
-        ...
-
-    def may_pass_on(self, name: str) -> bool:
-        """Return whether no rule keeps a tool from asking the host about a public project."""
-        ...
-
-    async def check_filename(self, filename: str) -> None:
-        """Raise a DpipError for a file that no page lists, if its release is blocked."""
-        ...
-
-    async def metadata(self, key: str, filename: str) -> bytes:
-        """Return the metadata of a file that the callers may have."""
-        ...
 
 
 class HostPaths:
     """Answers for a host of upstream from the node's own index.
 
-    `pages` are those that the caller may see. Requests for files are handed to `serve_file`, unless
-    `public_files` finds them without a page.
+    `view` has the pages that the callers may see. Requests for files are handed to `serve_file`,
+    unless `PublicIndexFiles` finds them without a page.
 
     The methods take a `stand_in` if snapshots answer for the host: it then has only their files.
     """
 
-    def __init__(
-        self,
-        defaults: DefaultIndexes,
-        pages: PageSource,
-        catalog: Catalog,
-        rules: HostRules,
-        *,
-        routes: Callable[[], Routes],
-        rendered: RenderedPages,
-        serve_file: ServeFile,
-        public_files: PublicIndexFiles,
-    ) -> None:
-        self._defaults = defaults
-        self._pages = pages
-        self._catalog = catalog
-        self._rules = rules
-        self._routes = routes
+    def __init__(self, core: NodeCore, view: View, serve_file: ServeFile) -> None:
+        self._core = core
+        self._index = core.index
+        self._defaults = core.defaults
+        self._catalog = core.stored.catalog
+        self._pages = view.pages
+        self.is_reader = view.is_reader
         self.serve_file = serve_file
-        self._public_files = public_files
-        self._links = HostLinks(defaults, catalog)
+        self._public_files = PublicIndexFiles(core)
+        self._links = HostLinks(core.defaults, self._catalog)
         # A page in a tool's cache would list files that an offline node cannot serve.
-        self._page_responses = PageResponses(pages, rendered, max_age=0)
-        self._json = JsonResponses(pages, rules.metadata)
+        self._page_responses = PageResponses(view.pages, core.pages.rendered, max_age=0)
+        self._json = JsonResponses(view.pages, self._metadata)
 
     async def answer(
         self, http: Request, location: str, stand_in: StandInFiles | None = None
@@ -138,8 +97,8 @@ class HostPaths:
         if not location:
             raise FileNotFound("there is nothing at /upstream/")
         if (name := project_of_placeholder(location)) is not None:
-            extended = ExtendedPages(self._pages, self._routes)
-            pages = extended if self._rules.for_readers else self._pages
+            extended = ExtendedPages(self._pages, self._index.routes)
+            pages = extended if self.is_reader else self._pages
             return await answer_for_placeholder(pages, name, location)
         if (written := self._defaults.project_in(location)) is not None:
             if (redirect := redirect_to_normalized(http, written)) is not None:
@@ -150,7 +109,7 @@ class HostPaths:
                 # For `six==1.0` with hashes, uv would choose 1.0+acme1 and then refuse its hash.
                 # pip chooses among the files that have one of the hashes.
                 is_uv = request.agent.startswith("uv/")
-                pages = ExtendedPages(pages, self._routes, only_if_pinned=is_uv)
+                pages = ExtendedPages(pages, self._index.routes, only_if_pinned=is_uv)
             page = await pages.get(page_request(http, name, request.started))
             return await self.respond(http, location, page, stand_in)
         if found := JSON_API.fullmatch(location):
@@ -165,7 +124,7 @@ class HostPaths:
 
     def has_uploads_for(self, http: Request, location: str, name: str) -> bool:
         """Return whether a project is extended, and the client of a request gets its uploads."""
-        return self._routes().extends(name) and self._request(http, location).takes_uploads
+        return self._index.routes().extends(name) and self._request(http, location).takes_uploads
 
     async def respond(
         self, http: Request, location: str, page: Page, stand_in: StandInFiles | None = None
@@ -183,7 +142,7 @@ class HostPaths:
             # The proxy warns the user of links below FOLLOWED_FILES.
             response.headers[FOLLOWED_PROJECT] = page.name
         has_uploads = self.has_uploads_for(http, location, page.name)
-        if request.started is not None or self._rules.is_private(page.name) or has_uploads:
+        if request.started is not None or self._index.is_private(page.name) or has_uploads:
             # For pip, writing a page to its cache takes longer than getting it again.
             # `uv lock --offline` would take a private page for that of the public index.
             response.headers["cache-control"] = "no-store"
@@ -197,13 +156,13 @@ class HostPaths:
         name = project_from_filename(filename.removesuffix(METADATA_SUFFIX))
         if name is None:
             raise NotForPackages(f"{location[:200]!r} is no package")
-        if self._rules.for_readers and self._routes().extends(name):
+        if self.is_reader and self._index.routes().extends(name):
             # Plain uv gets links on the host of the public index, which end with the file's key.
             archive = filename.removesuffix(METADATA_SUFFIX)
             for upload in self._catalog.files_named(uploads_of(name), archive, listed=True):
                 if f"/files/{upload.key}/" in location:
                     return upload.key
-        record = None if self._rules.is_private(name) else self._find(request, name, stand_in)
+        record = None if self._index.is_private(name) else self._find(request, name, stand_in)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
         attempts = [Freshness.RECENT, Freshness.CONFIRMED]
         for freshness in [Freshness.STORED] if freshness_of(http) is Freshness.STORED else attempts:
@@ -212,7 +171,8 @@ class HostPaths:
                     await self._pages.get(PageRequest(name, freshness))
                     record = self._find(request, name, stand_in)
         if record is None:
-            await self._rules.check_filename(filename.removesuffix(METADATA_SUFFIX))
+            # No page lists it, but its release may be blocked.
+            await self._core.rules.check_file("", filename.removesuffix(METADATA_SUFFIX))
             if FOLLOWED_FILES in location:
                 raise NotFollowed(f"{filename!r} is from an index that is not followed here")
             self._pass_on(request, name, stand_in)
@@ -229,7 +189,7 @@ class HostPaths:
         return render_with_placeholders(page, tool, links.urls, folder)
 
     def _request(self, http: Request, location: str) -> HostRequest:
-        return HostRequest(http, location, self._rules.is_owner(http), self._rules.for_readers)
+        return HostRequest(http, location, has_token(self._core.owner, http), self.is_reader)
 
     def _find(
         self, request: HostRequest, name: str, stand_in: StandInFiles | None
@@ -242,7 +202,7 @@ class HostPaths:
         location = request.location.removesuffix(METADATA_SUFFIX)
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
-        found = self._catalog.files_named(name, filename, listed=self._rules.is_private(name))
+        found = self._catalog.files_named(name, filename, listed=self._index.is_private(name))
         if stand_in is not None:
             found = [one for one in found if (one.filename, one.sha256) in stand_in]
         if FOLLOWED_FILES in location:
@@ -256,20 +216,33 @@ class HostPaths:
             # Without a proxy, as for plain uv, the request cannot be left to the host.
             or not _may_ask_host(request, stand_in)
             # A private name has one source, whichever host the link names.
-            or self._rules.is_private(name)
+            or self._index.is_private(name)
         )
         return found[0] if found and is_name_enough else None
 
     def _pass_on(self, request: HostRequest, name: str, stand_in: StandInFiles | None) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""
-        is_public = not self._rules.is_private(name)
-        if _may_ask_host(request, stand_in) and is_public and self._rules.may_pass_on(name):
+        core, index = self._core, self._index
+        if core.settings.offline or not (self.is_reader and _may_ask_host(request, stand_in)):
+            return
+        # A rule that hides a file also holds for its host.
+        if core.rules.has_any or any(layer.hides_files for layer in index.layers):
+            return
+        if not (index.is_private(name) or index.is_closed(name)):
             raise NotForPackages(f"this node has no such file of {name}")
+
+    async def _metadata(self, key: str, filename: str) -> bytes:
+        """Return the metadata of a file that the callers may have."""
+        core = self._core
+        if self.is_reader and key not in core.stored.owner_files:
+            return await core.files.any_metadata(key, filename)
+        await core.access.require_visible(key, filename, is_reader=self.is_reader)
+        return await core.files.metadata(key, filename)
 
     async def _links_of(
         self, request: HostRequest, page: Page, stand_in: StandInFiles | None
     ) -> Links:
-        is_private = self._rules.is_private(page.name)
+        is_private = self._index.is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
         if is_private or (request.agent.startswith("uv/") and self._defaults.public is None):
             await self._defaults.load()

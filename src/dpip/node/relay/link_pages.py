@@ -31,20 +31,19 @@ from dpip.store.catalog.url_contents import (
 )
 
 if TYPE_CHECKING:
+    from dpip.node.core import NodeCore
     from dpip.node.index import StandInFiles
-    from dpip.node.pages import Pages
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page, PageRequest, PageResponse
 
 
 class LinkPages:
     """Reads the stored pages of `--find-links`. It is also their `PageFilter`."""
 
-    def __init__(self, pages: Pages, rules: ReleaseRules) -> None:
-        self._rules = rules
-        self._catalog = pages.upstream.catalog
-        self._writes = pages.writes
+    def __init__(self, core: NodeCore) -> None:
+        self._rules = core.rules
+        self._catalog = core.stored.catalog
+        self._writes = core.pages.writes
 
     async def with_listing(self, request: ToolRequest) -> ToolRequest:
         """Return a request as a direct one, if a page of its command links to its URL."""

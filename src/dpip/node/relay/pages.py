@@ -36,13 +36,9 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.cache.pages.nearest import NearestPages
-    from dpip.node.index import Index
-    from dpip.node.pages import Pages
+    from dpip.node.core import NodeCore
     from dpip.node.relay.connections import ToolConnections
-    from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.tool_request import ToolRequest
-    from dpip.node.rules import ReleaseRules
-    from dpip.settings import Settings
     from dpip.simple.client import Fetched, PageExchange
     from dpip.simple.page import Page, PageContent, PageResponse, Validators
     from dpip.store.catalog.file_records import FileRecord
@@ -144,23 +140,14 @@ class ToolClient(PageClient):
 class RelayedPages:
     """Gets pages for tools."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        index: Index,
-        pages: Pages,
-        rules: ReleaseRules,
-        defaults: DefaultIndexes,
-        *,
-        connections: ToolConnections,
-    ) -> None:
-        self._settings = settings
-        self._index = index
-        self._pages = pages
-        self._rules = rules
-        self._defaults = defaults
+    def __init__(self, core: NodeCore, connections: ToolConnections) -> None:
+        self._settings = core.settings
+        self._index = core.index
+        self._pages = core.pages
+        self._rules = core.rules
+        self._defaults = core.defaults
         self._connections = connections
-        self.links = LinkPages(pages, rules)
+        self.links = LinkPages(core)
 
     def address_in(self, request: ToolRequest) -> PageAddress | None:
         """Return the page that a request is for. An index is whatever has pages below it."""
@@ -234,10 +221,6 @@ class RelayedPages:
         return await self._filtered(
             request, address, self._client(request, address), is_anonymous=True
         )
-
-    async def finish(self, name: str) -> None:
-        """Wait until the pages of a project that have arrived are stored."""
-        await self._pages.writes.finish(name)
 
     async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a current page for the request of a file, before any filter.

@@ -44,14 +44,12 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.base.http.connection_settings import ConnectionSettings
-    from dpip.node.index import Index
+    from dpip.node.core import NodeCore
     from dpip.node.relay.connections import ToolConnections
-    from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.files import RelayedFiles
     from dpip.node.relay.pages import RelayedPages
     from dpip.simple.page import PageContent
     from dpip.simple.server import ServeFile
-    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
 MAX_INDEXES = 1000
@@ -81,18 +79,16 @@ class PublicIndexes:
 
     def __init__(
         self,
-        index: Index,
-        catalog: Catalog,
-        defaults: DefaultIndexes,
-        *,
+        core: NodeCore,
         connections: ToolConnections,
         pages: RelayedPages,
         files: RelayedFiles,
         serve_own_file: ServeFile,
     ) -> None:
-        self._index = index
-        self._catalog = catalog
-        self._defaults = defaults
+        self._index = core.index
+        self._catalog = core.stored.catalog
+        self._defaults = core.defaults
+        self._writes = core.pages.writes
         self._connections = connections
         self._pages = pages
         self._files = files
@@ -246,7 +242,7 @@ class PublicIndexes:
 
     async def _find(self, request: ToolRequest, name: str) -> FileRecord | None:
         """Return the entry of a file on a listed page. Tools with a lock file request no pages."""
-        await self._pages.finish(name)
+        await self._writes.finish(name)
         named = self._defaults.public_hosts.indexes_of(request.url)
         # The nearest first: an index of CUDA builds hardly lists the files of that for the CPU.
         named.sort(key=lambda root: -len(commonpath([_path(root), _path(request.url)])))

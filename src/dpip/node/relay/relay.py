@@ -28,11 +28,11 @@ from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.urls import index_root, location_of, origin
 from dpip.client.certificates import keep_certificate
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
-from dpip.home import Home
+from dpip.node.access.sessions import has_token
+from dpip.node.default_indexes import SAMPLE, origins_of_files, project_in_json_api
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_login
 from dpip.node.relay.connections import ToolConnections
-from dpip.node.relay.default_indexes import SAMPLE, origins_of_files, project_in_json_api
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages, OtherSource
 from dpip.node.relay.files import RelayedFiles
 from dpip.node.relay.host_links import FOLLOWED_FILES, writes_no_lock
@@ -51,21 +51,13 @@ from dpip.store.catalog.file_records import UNVERIFIED
 from dpip.store.catalog.url_contents import LINKS, release_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.cache.files.files import Files
-    from dpip.cache.files.traffic import Traffic
-    from dpip.node.index import Index, StandInFiles
-    from dpip.node.pages import Pages
-    from dpip.node.relay.default_indexes import DefaultIndexes
-    from dpip.node.relay.files_by_hash import DigestUrls
+    from dpip.node.core import NodeCore
+    from dpip.node.index import StandInFiles
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.pages import PageAddress
-    from dpip.node.rules import ReleaseRules
-    from dpip.settings import Settings
 
 MAX_FILE_HOSTS = 8
 
@@ -73,61 +65,27 @@ MAX_FILE_HOSTS = 8
 class Relay:
     """Answers `/upstream/<host>/<path>`; only the owner's proxy may name any host."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        index: Index,
-        pages: Pages,
-        rules: ReleaseRules,
-        defaults: DefaultIndexes,
-        *,
-        digest_urls: DigestUrls,
-        files: Files,
-        own: HostPaths,
-        is_owner: Callable[[Request], bool],
-        traffic: Traffic,
-    ) -> None:
-        self._index = index
-        self._own_pages = pages
-        self._rules = rules
-        self._defaults = defaults
+    def __init__(self, core: NodeCore, own: HostPaths) -> None:
+        self._core = core
+        self._index = core.index
+        self._own_pages = core.pages
+        self._rules = core.rules
+        self._defaults = core.defaults
         self._own = own
-        self._own_files = files
-        self._is_owner = is_owner
-        self._certificates = Home(settings.home).tools
-        self._connections = connections = ToolConnections(settings, index.upstream.health)
-        self._pages = RelayedPages(settings, index, pages, rules, defaults, connections=connections)
-        self._files = RelayedFiles(
-            index,
-            pages,
-            rules,
-            defaults,
-            connections=connections,
-            relayed_pages=self._pages,
-            digest_urls=digest_urls,
-            files=files,
-            traffic=traffic,
-            timeouts=settings.timeouts,
-        )
-        self._public = PublicIndexes(
-            index,
-            pages.upstream.catalog,
-            defaults,
-            connections=connections,
-            pages=self._pages,
-            files=self._files,
-            serve_own_file=own.serve_file,
-        )
-        self._json = RelayedJson(index, rules, connections, defaults, own)
+        self._connections = connections = ToolConnections(core.settings, core.index.upstream.health)
+        self._pages = RelayedPages(core, connections)
+        self._files = RelayedFiles(core, connections, self._pages)
+        self._public = PublicIndexes(core, connections, self._pages, self._files, own.serve_file)
+        self._json = RelayedJson(core, connections, own)
 
     async def answer(self, http: Request, location: str) -> Response:
         """Answer a request for a location. Raises NotForPackages to leave it to the host."""
         context = header(http, RELAY.encode())
-        if context is None and not location and self._is_owner(http):
+        if context is None and not location and has_token(self._core.owner, http):
             # The URL of upstream may have a token in its path.
             return uncached_json(await self._defaults.describe(self._own_pages.upstream))
-        if context is None or not self._is_owner(http):
-            return await self.answer_without_proxy(self._own, http, location, is_reader=True)
+        if context is None or not has_token(self._core.owner, http):
+            return await self.answer_without_proxy(self._own, http, location)
         try:
             # The node may have been restarted while a tool runs.
             await self._defaults.load()
@@ -147,16 +105,14 @@ class Relay:
             await self._rules.check_filename(filename)
             raise NotForPackages(str(error)) from None
 
-    async def answer_without_proxy(
-        self, own: HostPaths, http: Request, location: str, *, is_reader: bool
-    ) -> Response:
+    async def answer_without_proxy(self, own: HostPaths, http: Request, location: str) -> Response:
         """Answer for a listed host, or else from the node's `own` index as the caller sees it."""
         for source in self._index.named_sources.values():
             if path := source.path_at(location):
-                if not is_reader:
+                if not own.is_reader:
                     return await require_login(http)
                 return await self._for_named_source(http, source.name, path)
-        response = await self._public.answer(http, location, is_reader=is_reader)
+        response = await self._public.answer(http, location, is_reader=own.is_reader)
         return response or await own.answer(http, location)
 
     async def aclose(self) -> None:
@@ -169,21 +125,21 @@ class Relay:
         def file_origins(url: str) -> list[str]:
             found: set[str] = set()
             for key in (url, url + UNVERIFIED):
-                catalog = self._own_pages.upstream.catalog.for_index(key)
+                catalog = self._core.stored.catalog.for_index(key)
                 names = [name for name, _, _ in catalog.page_names()[:SAMPLE]]
                 found |= origins_of_files(catalog, names)
             return sorted(found)[:MAX_FILE_HOSTS]
 
         await self._own_pages.writes.finish_all()
         # As in `dpip run -- sh -c 'uv sync && dpip prefetch'`, whose outer command has not ended.
-        await self._own_files.store_now()
+        await self._core.files.store_now()
         # With an older login than the tool's, the node would not take its pages for upstream's.
         await self._index.upstream.read_login_again()
         found = await self._defaults.describe(self._own_pages.upstream)
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
         # Most commands need a certificate for just these hosts. This process has the library for
         # that loaded, which a command would have to import first.
-        keep_certificate({origin(url)[1] for url in found["origins"]}, self._certificates)
+        keep_certificate({origin(url)[1] for url in found["origins"]}, self._core.stored.home.tools)
         is_guarded = self._rules.has_any or self._index.is_composed
         return found | {
             "file_origins": origins,

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
-    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.default_indexes import DefaultIndexes
 
 
 class PeerFileNames:
