@@ -10,10 +10,10 @@ from dpip.base.handlers.requests import GET
 from dpip.client.changes import remove_route, set_route
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.policy import Access, Policy, Route, nothing_at
-from dpip.node.access.sessions import NodeProof, OpenPage
+from dpip.node.access.sessions import answer_proof, open_page
 from dpip.node.admin.application import AdminServer
 from dpip.node.admin.settings import LiveSettings
-from dpip.node.endpoints.packages import PackageHandlers
+from dpip.node.endpoints import PackageHandlers
 from dpip.node.monitoring.metrics import Metrics, RequestStats
 from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import DeletionExplainer, Refusals
@@ -75,9 +75,6 @@ class NodeApplication:
             own = HostPaths(self._core, view, self._serve_file)
             return partial(self.relay.answer_without_proxy, own)
 
-        def provenance(_: View) -> Endpoint:
-            return built.attestations().of_download
-
         return [
             Route("/simple/", GET, Access.PROJECTS, lambda view: built.pages(view).root),
             Route("/simple/{name:rest}", GET, Access.PROJECTS, built.project_pages),
@@ -88,7 +85,7 @@ class NodeApplication:
             Route("/packages/{key}/{filename:rest}", GET, Access.FILES, built.archives),
             Route("/pypi/{name}/json", GET, Access.PROJECTS, json_api),
             Route("/pypi/{name}/{version}/json", GET, Access.PROJECTS, json_api),
-            Route("/integrity/{key}/{filename:rest}", GET, Access.FILE_FACTS, provenance),
+            Route("/integrity/{key}/{filename:rest}", GET, Access.FILE_FACTS, built.attestations),
         ]
 
     def _owner_routes(self) -> list[Route]:
@@ -96,17 +93,14 @@ class NodeApplication:
         core, services = self._core, self._extensions.services
         admin, status = self._admin(), Status(core, services)
         metrics = Metrics(core, self._stats, services)
+        prove, sign_in = partial(answer_proof, core.owner), partial(open_page, core.owner)
         return [
             Route("/admin/{name}", None, Access.ADMIN, lambda _: admin.answer),
-            Route(
-                f"/proof{AND_BELOW}", None, Access.ANYONE, lambda _: NodeProof(core.owner).answer
-            ),
+            Route(f"/proof{AND_BELOW}", None, Access.ANYONE, lambda _: prove),
             Route(f"/healthz{AND_BELOW}", None, Access.ANYONE, lambda _: status.health),
             Route(f"/readyz{AND_BELOW}", None, Access.ANYONE, lambda _: status.ready),
             Route(f"/metrics{AND_BELOW}", None, Access.ANYONE, lambda _: metrics.answer),
-            Route(
-                f"/open{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: OpenPage(core.owner).answer
-            ),
+            Route(f"/open{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: sign_in),
         ]
 
     async def _reload(self) -> None:
@@ -119,7 +113,7 @@ class NodeApplication:
         """Build the admin API."""
         core, extensions = self._core, self._extensions
         explainers = [*extensions.explainers, DeletionExplainer(core.pages.deleted)]
-        refusals = Refusals(self._stats.recent, core.index, core.stored, explainers)
+        refusals = Refusals(core, self._stats.recent, explainers)
         live = self._settings
 
         async def stop() -> None:

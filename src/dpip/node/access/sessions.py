@@ -22,39 +22,27 @@ if TYPE_CHECKING:
     from dpip.client.ipc.owner import Owner
 
 
-class NodeProof:
+async def answer_proof(owner: Owner, request: Request) -> Response:
     """`GET /proof?NONCE`: prove to a command that this is its node (`base/http/node_proof.py`)."""
-
-    def __init__(self, owner: Owner) -> None:
-        self._token = owner.token()
-
-    async def answer(self, request: Request) -> Response:
-        """Answer one request."""
-        nonce, pid = request["query_string"].decode("latin-1"), os.getpid()
-        found = proof(self._token, nonce, pid, request["client"] or (), request["server"] or ())
-        return Response(None, 204, {PROOF: f"{pid} {found}"})
+    nonce, pid = request["query_string"].decode("latin-1"), os.getpid()
+    found = proof(owner.token(), nonce, pid, request["client"] or (), request["server"] or ())
+    return Response(None, 204, {PROOF: f"{pid} {found}"})
 
 
-class OpenPage:
+async def open_page(owner: Owner, request: Request) -> Response:
     """`GET /open?TICKET`: start a session and redirect to the node's web page."""
-
-    def __init__(self, owner: Owner) -> None:
-        self._owner = owner
-
-    async def answer(self, request: Request) -> Response:
-        """Answer one request."""
-        # Another user may see the link in the browser's command line, and open it first.
-        client, server = request.get("client"), request.get("server")
-        is_ours = not (client and server and await asyncio.to_thread(is_other_user, client, server))
-        ticket = request["query_string"].decode("latin-1")
-        cookie = self._owner.redeem(ticket) if is_ours else None
-        headers = {"cache-control": "no-store", "referrer-policy": "no-referrer"}
-        if cookie is None:
-            text = "This link has expired or was already used. Run `dpip node open` again.\n"
-            return PlainTextResponse(text, 403, headers)
-        name = cookie_name(request)
-        value = f"{name}={cookie}; Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_TIME:.0f}"
-        return Response(None, 303, headers | {"set-cookie": value, "location": "/"})
+    # Another user may see the link in the browser's command line, and open it first.
+    client, server = request.get("client"), request.get("server")
+    is_ours = not (client and server and await asyncio.to_thread(is_other_user, client, server))
+    ticket = request["query_string"].decode("latin-1")
+    cookie = owner.redeem(ticket) if is_ours else None
+    headers = {"cache-control": "no-store", "referrer-policy": "no-referrer"}
+    if cookie is None:
+        text = "This link has expired or was already used. Run `dpip node open` again.\n"
+        return PlainTextResponse(text, 403, headers)
+    name = cookie_name(request)
+    value = f"{name}={cookie}; Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_TIME:.0f}"
+    return Response(None, 303, headers | {"set-cookie": value, "location": "/"})
 
 
 def cookie_name(request: Request) -> str:

@@ -30,9 +30,8 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.base.errors import DpipError
+    from dpip.node.core import NodeCore
     from dpip.node.deleted_files import DeletedFiles
-    from dpip.node.index import Index
-    from dpip.store.stores import Stores
 
 PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
 """Beginnings of the paths of pages and files."""
@@ -188,11 +187,11 @@ class Refusals:
     """Finds out why a client's last requests failed."""
 
     def __init__(
-        self, recent: RecentRequests, index: Index, stored: Stores, explainers: Sequence[Explainer]
+        self, core: NodeCore, recent: RecentRequests, explainers: Sequence[Explainer]
     ) -> None:
         self._recent = recent
-        self._index = index
-        self._stored = stored
+        self._index = core.index
+        self._stored = core.stored
         self._explainers = explainers
 
     async def latest(self, since: str, client: str) -> dict[str, object]:

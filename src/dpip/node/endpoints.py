@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from starlette.responses import Response
+
 from dpip.base.handlers.requests import header
 from dpip.cache.files.hits import counting_hits
-from dpip.node.endpoints.stored_files import StoredFiles
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_login
 from dpip.simple.server import FileServer, PageResponses, ProvenanceResponses, locks_all_files
 
 if TYPE_CHECKING:
     from starlette.requests import Request
-    from starlette.responses import Response
 
     from dpip.node.access.policy import Endpoint, View
     from dpip.node.core import NodeCore
     from dpip.simple.page import PageSource
-    from dpip.simple.server import FileHandler
+    from dpip.simple.server import FileHandler, RequestedFile
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,18 +59,29 @@ class PackageHandlers:
 
     def archives(self, view: View) -> FileHandler:
         """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""
-        contents, metadata = self.core.stored.contents, self.core.stored.catalog.metadata
         server = FileServer(
             pages=self._with_uploads(view),
             files=self.core.files,
             offline=self.core.settings.offline,
-            stored_metadata=metadata,
+            stored_metadata=self.core.stored.catalog.metadata,
         )
-        stored = StoredFiles(
-            server.answer, files=self.core.files, archives=contents, metadata=metadata
-        )
-        return counting_hits(stored.answer, self.core.traffic)
 
-    def attestations(self) -> ProvenanceResponses:
+        async def answer(request: Request, file: RequestedFile) -> Response:
+            # `Cache-Control: only-if-cached` gets a stored file, or 504 (RFC 9111, 5.2.1.7).
+            if file.only_stored and not await asyncio.to_thread(self._is_stored, file):
+                return Response(None, 504)
+            return await server.answer(request, file)
+
+        return counting_hits(answer, self.core.traffic)
+
+    def _is_stored(self, file: RequestedFile) -> bool:
+        """Return whether a file can be served without a request to another server."""
+        if self.core.files.whole(file.key, file.archive_name) is not None:
+            return True
+        if file.is_metadata:
+            return self.core.stored.catalog.metadata(file.key) is not None
+        return self.core.stored.contents.find(file.key) is not None
+
+    def attestations(self, _view: View) -> Endpoint:
         """Build what answers for the provenance of downloaded files."""
-        return ProvenanceResponses(lambda _: None, self.core.provenances.get)
+        return ProvenanceResponses(lambda _: None, self.core.provenances.get).of_download

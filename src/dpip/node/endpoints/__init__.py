@@ -1,1 +1,0 @@
-"""The URLs that package tools request from a node."""
