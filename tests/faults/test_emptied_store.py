@@ -14,6 +14,7 @@ from tests.features.published.test_private_hashes import store
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
 from dpip.home import Home
 from dpip.ipfs.blockstore import Block
@@ -23,7 +24,7 @@ from dpip.settings import Settings
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
-from dpip.store.owner_files import Audience, OwnerFiles
+from dpip.store.owner_files import OwnerFiles
 from dpip.store.stores import Stores
 
 OLD, NEW, OIL = wheel("lamp", "1.0"), wheel("lamp", "2.0"), wheel("oil", "1.0")
@@ -80,8 +81,7 @@ def test_a_file_of_the_owner_is_marked_again_when_it_comes_again(tmp_path: Path)
     file = FileRecord(OIL.sha256, OIL.filename, "oil", "u", OIL.sha256)
     file = file._replace(index_url="https://company.example/simple/")
     with Stores(tmp_path) as stored:
-        audience = Audience(stored.owner_files, stored.catalog, is_public=lambda _: False)
-        asyncio.run(audience.before_storing(file, OIL.sha256))
+        asyncio.run(PrivateFiles.of(stored, stored.contents).before_storing(file, OIL.sha256))
     assert OIL.sha256 in OwnerFiles(tmp_path)
 
 

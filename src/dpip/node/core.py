@@ -26,7 +26,6 @@ from dpip.node.rules import ReleaseRules
 from dpip.node.supervisor import Supervisor
 from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import may_rebuild, rebuild_archive
-from dpip.store.owner_files import Audience
 from dpip.store.stores import save_index_url
 
 if TYPE_CHECKING:
@@ -62,6 +61,7 @@ class NodeCore:
         of_team = stored.state.team_hosts() if settings.team else []
         hosts = PublicHosts([*settings.public_hosts, *of_team])
         self.defaults = DefaultIndexes(index, catalog, hosts, is_chosen=bool(settings.index_url))
+        index.private_files.is_public_index = self.defaults.is_public_index
         self.access = PackageAccess(settings, stored, index, owner=self.owner)
         self.rules = ReleaseRules()
         """What is withheld. `Node` puts those of its features here before it builds handlers."""
@@ -80,12 +80,7 @@ class NodeCore:
         self.downloader = Downloader(
             sources=self.file_sources,
             traffic=self.traffic,
-            audience=Audience(
-                stored.owner_files,
-                catalog,
-                self.defaults.is_public_index,
-                index.private_files.add_download,
-            ),
+            private_files=index.private_files,
             archives=archives,
             catalog=catalog,
             now=time.time,

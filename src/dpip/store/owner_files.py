@@ -10,7 +10,6 @@ them as private: after an import was killed, a route was removed, or the home ha
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 from typing import TYPE_CHECKING
@@ -18,14 +17,10 @@ from typing import TYPE_CHECKING
 from dpip.base.system.files import sync_folder
 from dpip.home import Home, disk_errors
 from dpip.ipfs.archive import is_sha256
-from dpip.store.catalog.file_records import PUBLIC_URLS
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
-
-    from dpip.store.catalog.catalog import Catalog
-    from dpip.store.catalog.file_records import FileRecord
 
 
 def _exists(path: str) -> bool:
@@ -102,46 +97,3 @@ class OwnerFiles(MarkedFiles):
             self._hashes.discard(sha256)
             with contextlib.suppress(OSError):
                 (self._folder / sha256).unlink()
-
-
-class Audience:
-    """Marks what is downloaded for the owner alone. `is_public` knows the public index by URL.
-
-    `on_shared` gets all other files with their SHA-256, before anybody can request them by it.
-    """
-
-    def __init__(
-        self,
-        owner_files: OwnerFiles,
-        catalog: Catalog,
-        is_public: Callable[[str], bool],
-        on_shared: Callable[[FileRecord, str], Awaitable[None]] | None = None,
-    ) -> None:
-        self._on_shared = on_shared
-        self._owner_files = owner_files
-        self._catalog = catalog
-        self._is_public = is_public
-
-    def before_download(self, file: FileRecord) -> None:
-        """Mark a file, so that nobody else can join or resume its download."""
-        if file.sha256 is not None and not self._is_shared(file):
-            self._mark(file.sha256)
-
-    async def before_storing(self, file: FileRecord, sha256: str) -> None:
-        """Mark a verified file, or remove its mark. Raises DiskFull and HomeNotWritable."""
-        if self._is_shared(file):
-            # Whatever its name is here, a file at a public URL is not that of a private project.
-            if self._on_shared is not None and file.index_url != PUBLIC_URLS:
-                await self._on_shared(file, sha256)
-            self._owner_files.discard(sha256)
-        else:
-            self._mark(sha256)
-            await asyncio.to_thread(self._owner_files.sync)
-
-    def _is_shared(self, file: FileRecord) -> bool:
-        return file.is_shareable or self._is_public(file.index_url)
-
-    def _mark(self, sha256: str) -> None:
-        # What is stored already keeps its audience.
-        if not self._catalog.is_stored(sha256):
-            self._owner_files.add(sha256)

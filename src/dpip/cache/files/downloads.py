@@ -52,12 +52,12 @@ if TYPE_CHECKING:
 
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.file_transfer import Transferred
+    from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.protocols import FileFetcher
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
-    from dpip.store.owner_files import Audience
 
 log = logging.getLogger(__name__)
 SPARE = 2**20
@@ -109,7 +109,7 @@ class Downloader:
     """Downloads files into the archives and the catalog.
 
     `sources` are asked in order. `now` returns seconds since the epoch. `traffic` counts where
-    files came from. `audience` marks those that only the owner may read.
+    files came from. `private_files` marks those that are not for everybody.
     """
 
     def __init__(
@@ -122,7 +122,7 @@ class Downloader:
         max_size: int,
         timeouts: Timeouts,
         traffic: Traffic | None = None,
-        audience: Audience | None = None,
+        private_files: PrivateFiles | None = None,
     ) -> None:
         self._sources = sources
         self._archives = archives
@@ -133,7 +133,7 @@ class Downloader:
         self._timeouts = timeouts
         self._traffic = traffic or Traffic()
         self._follow_ups: list[Callable[[FileRecord], Awaitable[None]]] = []
-        self._audience = audience
+        self._private_files = private_files
         self.editions = Editions(catalog)
         self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
         """By `_origin_id`, as is `_busy_origins`."""
@@ -195,8 +195,8 @@ class Downloader:
             waiter = Waiter.NOBODY
         download = self._running.get(_download_id(record))
         if download is None:
-            if self._audience is not None:
-                self._audience.before_download(record)
+            if self._private_files is not None:
+                self._private_files.before_download(record)
             part, error = self._part(record), self._origin_error(record)
             later = waiter is not Waiter.NOBODY
             request = FileRequest(record, part, self._max_size, origin, shareable, error, later)
@@ -442,8 +442,8 @@ class Downloader:
                 # it is enough that `_record` waits for a later write.
                 await asyncio.wrap_future(marking)
         # Before the file is in the store, where anybody could request it by its hash.
-        if self._audience is not None:
-            await self._audience.before_storing(record, sha256)
+        if self._private_files is not None:
+            await self._private_files.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(record, part, sha256)
         await self._record(record, whole, found.cid, transfer)

@@ -38,10 +38,10 @@ from dpip.ipfs.errors import InvalidBlock, NotFound
 from dpip.ipfs.unixfs import children, get
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.file_records import PUBLIC_URLS
 from dpip.store.owner_files import OwnerFiles, ReaderFiles
 
 if TYPE_CHECKING:
-    import sqlite3
     from collections.abc import Callable, Collection, Iterable
 
     from dpip.cache.protocols import FileFetcher
@@ -123,6 +123,8 @@ class PrivateFiles:
         self._catalog = catalog
         self._archives = archives
         self._is_private_project = is_private
+        self.is_public_index: Callable[[str], bool] = lambda _: False
+        """Knows the public index by its URL. What tools get from there is not only the owner's."""
         self._keys: set[str] = set()
         """Keys and SHA-256 hashes of the candidates."""
         self._roots: dict[bytes, str] = {}
@@ -184,15 +186,35 @@ class PrivateFiles:
         self.add(hashes)
         await asyncio.to_thread(write)
 
+    def before_download(self, file: FileRecord) -> None:
+        """Mark a file for the owner alone, so that nobody else can join or resume its download."""
+        if file.sha256 is not None and not self._is_shared(file):
+            self._mark_for_owner(file.sha256)
+
+    async def before_storing(self, file: FileRecord, sha256: str) -> None:
+        """Give a verified file the marks of its audience. Raises DiskFull and HomeNotWritable."""
+        if not self._is_shared(file):
+            self._mark_for_owner(sha256)
+            await asyncio.to_thread(self.owner_files.sync)
+            return
+        # The page of a private project may not have had the hash. But whatever its name is here, a
+        # file at a public URL is not that of a private project.
+        if file.index_url != PUBLIC_URLS and self._is_private_project(file.project):
+            await self.mark([sha256])
+        self.owner_files.discard(sha256)
+
+    def _is_shared(self, file: FileRecord) -> bool:
+        return file.is_shareable or self.is_public_index(file.index_url)
+
+    def _mark_for_owner(self, sha256: str) -> None:
+        # What is stored already keeps its audience.
+        if not self._catalog.is_stored(sha256):
+            self.owner_files.add(sha256)
+
     def restore_marks(self) -> None:
         """Write deleted marks again. Raises DiskFull and HomeNotWritable."""
         self.owner_files.restore()
         self._reader_files.restore()
-
-    async def add_download(self, file: FileRecord, sha256: str) -> None:
-        """Mark a downloaded file if its project is private; its page may not have had the hash."""
-        if self._is_private_project(file.project):
-            await self.mark([sha256])
 
     def add_routes(self, routes: Routes) -> None:
         """Add the files of all projects that a routing table makes private.
@@ -306,11 +328,7 @@ class PrivateFiles:
 
     async def mark_public(self, key: str) -> None:
         """Remember that a public index has the content of a file."""
-
-        def write(connection: sqlite3.Connection) -> None:
-            connection.execute("REPLACE INTO marks VALUES (?,'')", (_PUBLIC + key,))
-
-        await asyncio.wrap_future(self._catalog.write(write))
+        await asyncio.wrap_future(self._catalog.set_mark(_PUBLIC + key, ""))
 
     def _is_public(self, key: str) -> bool:
         """Return whether a candidate is public after all."""
@@ -323,20 +341,17 @@ class PrivateFiles:
             return True
         # A public page may list any hash. That counts only once `PublicCopies` has downloaded the
         # file from there.
-        mark = "SELECT 1 FROM marks WHERE key=?"
-        return any(public) and bool(self._catalog.read(mark, _PUBLIC + key))
+        return any(public) and self._catalog.get_mark(_PUBLIC + key) is not None
 
 
-# Any index can list any hash, and lock files contain the hashes of private files. So a private file
-# only becomes public if it can be downloaded from the public index that lists it.
-
-
-class PublicBlocks(RestrictedBlockstore):
-    """The blocks that everybody may read."""
-
+class _Blocks(RestrictedBlockstore):
     def __init__(self, archives: Archives, files: PrivateFiles) -> None:
         super().__init__(archives)
         self._private_files = files
+
+
+class PublicBlocks(_Blocks):
+    """The blocks that everybody may read."""
 
     def hides_archive(self, sha256: str) -> bool:
         """Return whether a file is private."""
@@ -351,12 +366,8 @@ class PublicBlocks(RestrictedBlockstore):
         self._private_files.parts.note_served(cid, data)
 
 
-class ReaderBlocks(RestrictedBlockstore):
+class ReaderBlocks(_Blocks):
     """All blocks but those of the files that only the owner may read."""
-
-    def __init__(self, archives: Archives, files: PrivateFiles) -> None:
-        super().__init__(archives)
-        self._private_files = files
 
     def hides_archive(self, sha256: str) -> bool:
         """Return whether a file is the owner's alone."""
@@ -371,11 +382,7 @@ class ReaderBlocks(RestrictedBlockstore):
         self._private_files.owner_parts.note_served(cid, data)
 
 
-class _BlocksForIndexes(RestrictedBlockstore):
-    def __init__(self, archives: Archives, files: PrivateFiles) -> None:
-        super().__init__(archives)
-        self._private_files = files
-
+class _BlocksForIndexes(_Blocks):
     def hides_archive(self, sha256: str) -> bool:
         return self._private_files.is_private(sha256)
 
@@ -385,6 +392,9 @@ class _BlocksForIndexes(RestrictedBlockstore):
 
 class PublicCopies:
     """Checks whether a private file is also on a public index, by downloading it from there.
+
+    Any index can list any hash, and lock files contain the hashes of private files. So a private
+    file only becomes public if it can be downloaded from the public index that lists it.
 
     Files larger than `max_size` bytes stay private.
     """
