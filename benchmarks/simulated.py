@@ -17,7 +17,7 @@ from msgspec import structs
 from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.page import Validators
-from dpip.store.catalog import schema, triggers
+from dpip.store.catalog import schema
 from dpip.store.catalog.file_records import key_prefix
 from dpip.store.catalog.page_values import encode_value
 
@@ -82,7 +82,7 @@ def make(home: Path, projects: int) -> None:
     database.execute("PRAGMA synchronous=OFF")
     database.execute("PRAGMA cache_size=-200000")
     _fill(database, home / "staged", projects)
-    database.executescript(";".join([*(definition for *_, definition in later), triggers.COUNT]))
+    database.executescript(";".join([*(definition for *_, definition in later), schema.COUNT]))
     database.close()
 
 

@@ -36,7 +36,6 @@ from dpip.simple.repository import FileUnreadable
 from dpip.store.catalog.digest_paths import new_blake2b
 
 if TYPE_CHECKING:
-    import sqlite3
     from collections.abc import AsyncIterator, Callable
     from pathlib import Path
     from typing import BinaryIO
@@ -237,12 +236,8 @@ class Editions:
     async def increment(self, key: str) -> None:
         """Start a new edition, because bytes that were sent may be wrong."""
         number = self._numbers[key] = self.get(key) + 1
-
-        def write(connection: sqlite3.Connection) -> None:
-            connection.execute("REPLACE INTO marks VALUES (?,?)", (_PREFIX + key, str(number)))
-
         try:
-            await asyncio.wrap_future(self._catalog.write(write))
+            await asyncio.wrap_future(self._catalog.set_mark(_PREFIX + key, str(number)))
         except DpipError as error:
             log.warning("cannot store the edition of %s: %s", key, error.message)
 

@@ -82,7 +82,7 @@ class Catalog:
     """
 
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self.path = path
         writing, self.set_aside = schema.open_catalog(path)
         self._readers = ReadPool(path)
         self._writing = writing
@@ -115,7 +115,7 @@ class Catalog:
     def indexes(self, name: str | None = None) -> list[str]:
         """Return the URLs of the other indexes; with a name, of those that have or had it."""
         query = "SELECT DISTINCT index_url FROM projects WHERE index_url>''"
-        rows = self._all(query) if name is None else self._all(_INDEXES_OF, name)
+        rows = self.read(query) if name is None else self.read(_INDEXES_OF, name)
         return [url for (url,) in rows]
 
     def indexes_with_files(self, name: str | None = None) -> list[str]:
@@ -189,7 +189,7 @@ class Catalog:
 
     def page_names(self, after: str = "") -> list[tuple[str, int | None, str]]:
         """Return (name, serial, source) of up to 1000 pages after the name `after`, sorted."""
-        rows = self._all(
+        rows = self.read(
             "SELECT name, serial, source FROM projects WHERE index_url=? AND name>? AND NOT absent"
             " ORDER BY name LIMIT 1000",
             self.index_url, after,
@@ -268,7 +268,7 @@ class Catalog:
     @property
     def epoch(self) -> int:
         """Random number of this database file; change numbers are only comparable within it."""
-        return int(self._all("PRAGMA application_id")[0][0])
+        return int(self.read("PRAGMA application_id")[0][0])
 
     def changed_since(self, seq: int, limit: int = 500) -> list[tuple[int, str]]:
         """Return (sequence, name) of up to `limit` projects that changed after `seq`, oldest first.
@@ -276,18 +276,18 @@ class Catalog:
         Each project of the node's own index appears once, with its latest change: to the page, the
         files or a stored archive.
         """
-        rows = self._all(
+        rows = self.read(
             "SELECT seq, name FROM changes WHERE seq>? ORDER BY seq LIMIT ?", seq, limit
         )
         return [(row[0], row[1]) for row in rows]
 
     def count_changes(self, seq: int) -> int:
         """Return the number of projects that changed after `seq`."""
-        return int(self._all("SELECT count(*) FROM changes WHERE seq>?", seq)[0][0])
+        return int(self.read("SELECT count(*) FROM changes WHERE seq>?", seq)[0][0])
 
     def last_change(self) -> int:
         """Return the sequence number of the latest change."""
-        return int(self._all("SELECT coalesce(max(seq), 0) FROM changes")[0][0])
+        return int(self.read("SELECT coalesce(max(seq), 0) FROM changes")[0][0])
 
     def expire_all_pages(self) -> Future[None]:
         """Expire the pages of all indexes and drop their validators: they are sent again."""
@@ -322,14 +322,14 @@ class Catalog:
     def files_with_key(self, key: str) -> list[FileRecord]:
         """Return the files with this key that any page lists or listed."""
         query = f"SELECT {FILE_COLUMNS} FROM files WHERE key=? AND index_url=?"
-        found = [FileRecord(*row) for row in self._all(query, key, self.index_url)]
+        found = [FileRecord(*row) for row in self.read(query, key, self.index_url)]
         others = self._listing(key) - {file.project for file in found}
         return found + [file for name in sorted(others) for file in self._listed(name, key)]
 
     def files_with_hash(self, sha256: str) -> list[FileRecord]:
         """Return `files_with_key`, and downloaded files with this hash that have another key."""
         query = f"SELECT {FILE_COLUMNS} FROM files WHERE sha256=? AND key!=sha256 AND index_url=?"
-        others = [FileRecord(*row) for row in self._all(query, sha256, self.index_url)]
+        others = [FileRecord(*row) for row in self.read(query, sha256, self.index_url)]
         return self.files_with_key(sha256) + others
 
     def listings(self, key: str) -> list[tuple[str, str]]:
@@ -340,7 +340,7 @@ class Catalog:
         """Return by key the projects of the files that were downloaded, from any index or URL."""
         query = "SELECT key, project FROM files WHERE key IN (SELECT value FROM json_each(?))"
         found: dict[str, set[str]] = {}
-        for key, project in self._all(query, json.dumps(list(keys))):
+        for key, project in self.read(query, json.dumps(list(keys))):
             found.setdefault(key, set()).add(project)
         return found
 
@@ -352,10 +352,10 @@ class Catalog:
     def file_keys(self, first: str, last: str) -> set[str]:
         """Return the keys and SHA-256 hashes of files of the projects from `first` to `last`."""
         span = self.index_url, first, last
-        rows = self._all(
+        rows = self.read(
             "SELECT key, sha256 FROM files WHERE index_url=? AND project BETWEEN ? AND ?", *span
         )
-        names = self._all(
+        names = self.read(
             "SELECT name FROM pages WHERE index_url=? AND name BETWEEN ? AND ?", *span
         )
         names += [(name,) for name in self._decoded.unsaved(span[0]) if first <= name <= last]
@@ -389,7 +389,7 @@ class Catalog:
         With `listed`, leave out those that the page does not list any more.
         """
         query = f"SELECT {FILE_COLUMNS} FROM files {OF_PROJECT} AND filename=?"
-        rows = [FileRecord(*row) for row in self._all(query, self.index_url, project, filename)]
+        rows = [FileRecord(*row) for row in self.read(query, self.index_url, project, filename)]
         found = [] if listed else [row for row in rows if project in self._listing(row.key)]
         if not found and (page := self.project(project)):
             found = list(to_records(page, filename, self.index_url))
@@ -406,7 +406,7 @@ class Catalog:
         Otherwise the page would be decoded for each request for such a file.
         """
         keys = f"SELECT key FROM files {OF_PROJECT}"
-        rows = self._all(f"{keys} EXCEPT {keys}", PUBLIC_URLS, project, self.index_url, project)
+        rows = self.read(f"{keys} EXCEPT {keys}", PUBLIC_URLS, project, self.index_url, project)
         files = [file for (key,) in rows for file in self._listed(project, key)]
 
         def write(connection: sqlite3.Connection) -> None:
@@ -418,16 +418,16 @@ class Catalog:
         """Return whether a file has been downloaded from the URL that it has on its page."""
         query = "SELECT 1 FROM files WHERE key=? AND downloaded_from=? AND index_url IN (?,?,?)"
         url = file.url.partition("?")[0]
-        return bool(self._all(query, file.key, url, file.index_url, PUBLIC_URLS, OWNER_URLS))
+        return bool(self.read(query, file.key, url, file.index_url, PUBLIC_URLS, OWNER_URLS))
 
     def arrivals(self, project: str) -> dict[str, float]:
         """Return when files appeared on a project's page, by name; see `arrivals.py`."""
         query = f"SELECT filename, at FROM arrivals {OF_PROJECT}"
-        return dict(self._all(query, self.index_url, project))
+        return dict(self.read(query, self.index_url, project))
 
     def tombstones(self, project: str) -> list[Tombstone]:
         """Return the tombstones of a project."""
-        rows = self._all(
+        rows = self.read(
             f"SELECT project, filename, key, reason, detail, since FROM tombstones {OF_PROJECT}"
             " ORDER BY filename",
             self.index_url, project,
@@ -445,14 +445,14 @@ class Catalog:
         query = (
             "SELECT DISTINCT project FROM tombstones WHERE reason='quarantined' AND +index_url=?"
         )
-        return {name for (name,) in self._all(query, self.index_url)}
+        return {name for (name,) in self.read(query, self.index_url)}
 
     def removed_hashes(self, reasons: Iterable[Reason], before: float) -> set[str]:
         """Return the hashes of files removed for these reasons that no page of any index lists.
 
         Only those removed before the time `before`, in seconds since the epoch.
         """
-        rows = self._all(
+        rows = self.read(
             "SELECT DISTINCT coalesce(sha256, key) FROM tombstones"
             " JOIN files USING (index_url, project, filename, key)"
             " WHERE since<? AND reason IN (SELECT value FROM json_each(?))",
@@ -462,12 +462,12 @@ class Catalog:
         return {key for (key,) in rows if not self._one(listed, key_prefix(key))}
 
     def _rows_of(self, project: str) -> list[FileRecord]:
-        rows = self._all(FILES_OF_PROJECT, self.index_url, project)
+        rows = self.read(FILES_OF_PROJECT, self.index_url, project)
         return [FileRecord(*row) for row in rows]
 
     def _listing(self, key: str) -> set[str]:
         """Return the projects whose pages may list a key."""
-        rows = self._all(_LISTING, key_prefix(key), self.index_url)
+        rows = self.read(_LISTING, key_prefix(key), self.index_url)
         return {name for (name,) in rows}.union(self._decoded.unsaved(self.index_url))
 
     def _listed(self, project: str, start: str) -> list[FileRecord]:
@@ -495,7 +495,7 @@ class Catalog:
     def archives(self) -> Iterator[ArchiveRecord]:
         """Stream the stored archives sorted by SHA-256."""
         last = ""
-        while rows := self._all(
+        while rows := self.read(
             f"SELECT {_ARCHIVE} FROM archives WHERE sha256>? ORDER BY sha256 LIMIT 500",
             last,
         ):
@@ -505,7 +505,7 @@ class Catalog:
     def archives_with_prefix(self, prefix: str) -> list[ArchiveRecord]:
         """Return the stored archives whose SHA-256 starts with a long prefix."""
         query = f"SELECT {_ARCHIVE} FROM archives WHERE sha256 BETWEEN ? AND ? LIMIT 8"
-        return [ArchiveRecord(*row) for row in self._all(query, prefix, prefix + "g")]
+        return [ArchiveRecord(*row) for row in self.read(query, prefix, prefix + "g")]
 
     def sha256_of(self, key: str) -> str | None:
         """Return the SHA-256 for the key of a `DigestPath`; None if unknown, and for other keys."""
@@ -514,7 +514,7 @@ class Catalog:
     def digest_paths_with_prefix(self, prefix: str) -> dict[str, str]:
         """Return `sha256_of` the known keys that have a long prefix after `DIGEST_KEY`."""
         query = "SELECT key, value FROM marks WHERE key BETWEEN ? AND ? LIMIT 8"
-        return dict(self._all(query, DIGEST_KEY + prefix, f"{DIGEST_KEY}{prefix}g"))
+        return dict(self.read(query, DIGEST_KEY + prefix, f"{DIGEST_KEY}{prefix}g"))
 
     def is_known(self, sha256: str) -> bool:
         """Return whether a page of any index lists or listed a file with this hash."""
@@ -535,7 +535,7 @@ class Catalog:
         """Return up to `limit` listed files that are not stored."""
         query = f"SELECT DISTINCT name FROM {_WITH_ARCHIVES} AND sha256 IS NULL LIMIT ?"
         found: list[FileRecord] = []
-        for (name,) in sorted(self._all(query, self.index_url, limit)):
+        for (name,) in sorted(self.read(query, self.index_url, limit)):
             if len(found) < limit:
                 files = self.files(name)
                 stored = self.stored_keys(file.key for file in files)
@@ -544,7 +544,7 @@ class Catalog:
 
     def stored_keys(self, keys: Iterable[str]) -> set[str]:
         """Return those of the file keys whose archives are stored."""
-        rows = self._all(
+        rows = self.read(
             "SELECT value, sha256, filename FROM json_each(?) CROSS JOIN archives"
             " WHERE sha256=CASE WHEN value NOT LIKE 'url-%' THEN value ELSE ("
             "  SELECT sha256 FROM files JOIN archives USING (sha256)"
@@ -612,7 +612,7 @@ class Catalog:
             "SELECT value FROM json_each(?) CROSS JOIN metadata"
             " WHERE metadata.key=value AND index_url=?"
         )
-        return {key for (key,) in self._all(query, json.dumps(list(keys)), self.index_url)}
+        return {key for (key,) in self.read(query, json.dumps(list(keys)), self.index_url)}
 
     def put_metadata(self, key: str, body: bytes) -> Future[None]:
         """Store the METADATA bytes of a wheel."""
@@ -644,11 +644,6 @@ class Catalog:
 
         return self._writer.submit(write)
 
-    @property
-    def path(self) -> Path:
-        """Path of the database."""
-        return self._path
-
     # Marks: small values by name, such as statistics and how far a sync has come
 
     def get_mark(self, key: str) -> str | None:
@@ -660,15 +655,11 @@ class Catalog:
         """Set a mark."""
         return self._execute("REPLACE INTO marks VALUES (?,?)", (key, value))
 
-    # Tables of other modules
+    # Queries, also on the tables of other modules
 
     def write(self, work: Write) -> Future[None]:
-        """Queue a write to a table of another module; see `Writer.submit`."""
+        """Queue a write; see `Writer.submit`."""
         return self._writer.submit(work)
-
-    def read(self, query: str, *values: Any) -> list[tuple[Any, ...]]:
-        """Return the rows of a query on a table of another module."""
-        return self._all(query, *values)
 
     def _execute(self, statement: str, values: tuple[Any, ...]) -> Future[None]:
         def write(connection: sqlite3.Connection) -> None:
@@ -677,14 +668,15 @@ class Catalog:
         return self._writer.submit(write)
 
     def _one(self, query: str, *values: Any) -> tuple[Any, ...] | None:
-        rows = self._all(query, *values)
+        rows = self.read(query, *values)
         return rows[0] if rows else None
 
-    def _all(self, query: str, *values: Any) -> list[tuple[Any, ...]]:
+    def read(self, query: str, *values: Any) -> list[tuple[Any, ...]]:
+        """Return the rows of a query."""
         try:
             return self._readers.all(query, values)
         except sqlite3.Error as error:
-            raise handle_sqlite_error(error, self._path) from None
+            raise handle_sqlite_error(error, self.path) from None
 
 
 _EXPIRE = "UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL"

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import DatabaseFormat
 from dpip.home import CATALOG_FORMAT
-from dpip.store.catalog import triggers
 from dpip.store.sqlite import open_database
 
 if TYPE_CHECKING:
@@ -77,6 +76,30 @@ CREATE TABLE IF NOT EXISTS followed (
 CREATE INDEX IF NOT EXISTS followed_due ON followed (due_at) WHERE due_at IS NOT NULL;
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
+COUNT = """
+REPLACE INTO totals SELECT 'pages', count(*) FROM pages;
+REPLACE INTO totals SELECT 'archives', count(*) FROM archives;
+REPLACE INTO totals SELECT 'archive_bytes', coalesce(sum(size), 0) FROM archives;
+"""
+# The table of totals, and the triggers that keep it up to date. `totals.py` reads it.
+_TOTALS = f"""
+CREATE TABLE IF NOT EXISTS totals (key TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;
+{COUNT}
+CREATE TRIGGER IF NOT EXISTS page_came AFTER INSERT ON pages BEGIN
+  UPDATE totals SET value=value+1 WHERE key='pages';
+END;
+CREATE TRIGGER IF NOT EXISTS page_went AFTER DELETE ON pages BEGIN
+  UPDATE totals SET value=value-1 WHERE key='pages';
+END;
+CREATE TRIGGER IF NOT EXISTS archive_came AFTER INSERT ON archives BEGIN
+  UPDATE totals SET value=value+1 WHERE key='archives';
+  UPDATE totals SET value=value+new.size WHERE key='archive_bytes';
+END;
+CREATE TRIGGER IF NOT EXISTS archive_went AFTER DELETE ON archives BEGIN
+  UPDATE totals SET value=value-1 WHERE key='archives';
+  UPDATE totals SET value=value-old.size WHERE key='archive_bytes';
+END;
+"""
 _BY_SENDER = """
 CREATE INDEX IF NOT EXISTS projects_by_sender ON projects (sender) WHERE sender!='';
 CREATE INDEX IF NOT EXISTS files_by_sender ON files (sender) WHERE sender!='';
@@ -95,13 +118,14 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     connection, aside = open_database(path, FORMAT, synchronous="NORMAL")
     # Savepoints would otherwise copy all changed pages to a temporary file.
     connection.execute("PRAGMA temp_store=MEMORY")
-    triggers.enable_triggers(connection)
+    # Otherwise REPLACE would not fire the triggers for deletions.
+    connection.execute("PRAGMA recursive_triggers=ON")
     return connection, aside
 
 
 def _schema() -> str:
     """Return the SQL that creates a catalog, with a random number that tells it from others."""
-    return f"{_DDL} {_BY_SENDER} {triggers.DDL} PRAGMA application_id={secrets.randbelow(2**31)};"
+    return f"{_DDL} {_BY_SENDER} {_TOTALS} PRAGMA application_id={secrets.randbelow(2**31)};"
 
 
 FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, upgrade=_UPGRADE)
