@@ -17,10 +17,15 @@ from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 
 
-def ask(stats: RequestStats, handler: Any, **headers: str) -> Answer:
+def ask(stats: RequestStats, handler: Any) -> Answer:
     """Return what a client of a handler gets."""
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    return asyncio.run(asking.ask(monitored(handler, stats), "/simple/demo/", named))
+    return asyncio.run(asking.ask(monitored(handler, stats), "/simple/demo/"))
+
+
+def counted(stats: RequestStats, name: str) -> dict[str, float]:
+    """Return the samples of a metric by the values of their labels."""
+    samples = (sample for metric in stats.registry.collect() for sample in metric.samples)
+    return {" ".join(one.labels.values()): one.value for one in samples if one.name == name}
 
 
 async def down(request: Request) -> Response:
@@ -43,27 +48,20 @@ async def broken_off(request: Request) -> Response:
     return StreamedResponse(chunks())
 
 
-def test_a_failed_request_has_a_line_in_the_log_and_its_id(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_a_failed_request_has_a_line_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
     stats = RequestStats(frozenset({"simple"}))
-    answer = ask(stats, down, x_request_id="from-the-proxy:7")
-    assert answer.headers["x-request-id"] == "from-the-proxy:7"
+    ask(stats, down)
     (record,) = caplog.records
-    for part in ("/simple/demo/", "the index is down", "from-the-proxy:7"):
+    for part in ("/simple/demo/", "the index is down"):
         assert part in record.getMessage()
-    assert stats.errors == {"upstream-unavailable": 1}
-    assert sum(stats.durations["simple"].buckets) == 1
-
-
-def test_an_unsafe_request_id_is_replaced() -> None:
-    assert ask(RequestStats(), down, x_request_id="a\nb").headers["x-request-id"].isalnum()
+    assert counted(stats, "dpip_errors_total") == {"upstream-unavailable": 1}
+    assert counted(stats, "dpip_request_duration_seconds_count") == {"simple": 1}
 
 
 def test_not_found_is_counted_but_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     stats = RequestStats()
     assert ask(stats, missing).status == 404
-    assert stats.errors == {"project-not-found": 1}
+    assert counted(stats, "dpip_errors_total") == {"project-not-found": 1}
     assert not caplog.records
 
 
@@ -101,7 +99,7 @@ def test_an_internal_error_is_answered_and_logged(caplog: pytest.LogCaptureFixtu
     assert answer.status == 500
     assert b"a fault" not in answer.body
     assert any(record.exc_info for record in caplog.records)
-    assert stats.errors == {"internal-error": 1}
+    assert counted(stats, "dpip_errors_total") == {"internal-error": 1}
 
 
 def test_an_interrupted_response_is_logged(caplog: pytest.LogCaptureFixture) -> None:
@@ -111,15 +109,16 @@ def test_an_interrupted_response_is_logged(caplog: pytest.LogCaptureFixture) -> 
         assert "broke off /simple/demo/" in caplog.records[0].getMessage()
 
 
-def test_every_request_has_its_own_id(caplog: pytest.LogCaptureFixture) -> None:
+def test_every_request_is_counted_and_in_the_debug_log(caplog: pytest.LogCaptureFixture) -> None:
     async def answer(request: Request) -> Response:
         return cached
 
     cached = Response()
     caplog.set_level(logging.DEBUG)
     stats = RequestStats(frozenset({"simple"}))
-    first, second = (ask(stats, answer).headers["x-request-id"] for _ in "12")
-    assert first != second
-    assert f"request {second}" in caplog.text
-    assert stats.responses == {("simple", 200): 2}
-    assert (stats.package_requests, stats.package_failures) == (2, 0)
+    ask(stats, answer)
+    ask(stats, answer)
+    assert caplog.text.count("GET /simple/demo/: HTTP 200") == 2
+    assert counted(stats, "dpip_requests_total") == {"simple 200": 2}
+    assert counted(stats, "dpip_package_requests_total") == {"": 2}
+    assert counted(stats, "dpip_package_failures_total") == {"": 0}

@@ -17,15 +17,15 @@ from dpip.client.ipc.owner import Owner
 from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.admin.operations import StateChanges
+from dpip.node.default_indexes import DefaultIndexes
 from dpip.node.index import Index
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.node.pages import Pages
 from dpip.node.readiness import Readiness
-from dpip.node.relay.default_indexes import DefaultIndexes
+from dpip.node.rules import ReleaseRules
 from dpip.node.supervisor import Supervisor
 from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import may_rebuild, rebuild_archive
-from dpip.store.owner_files import Audience
 from dpip.store.stores import save_index_url
 
 if TYPE_CHECKING:
@@ -61,7 +61,10 @@ class NodeCore:
         of_team = stored.state.team_hosts() if settings.team else []
         hosts = PublicHosts([*settings.public_hosts, *of_team])
         self.defaults = DefaultIndexes(index, catalog, hosts, is_chosen=bool(settings.index_url))
+        index.private_files.is_public_index = self.defaults.is_public_index
         self.access = PackageAccess(settings, stored, index, owner=self.owner)
+        self.rules = ReleaseRules()
+        """What is withheld. `Node` puts those of its features here before it builds handlers."""
         self.changes = StateChanges(stored, index)
         self.pages = Pages(settings, stored, index)
 
@@ -77,12 +80,7 @@ class NodeCore:
         self.downloader = Downloader(
             sources=self.file_sources,
             traffic=self.traffic,
-            audience=Audience(
-                stored.owner_files,
-                catalog,
-                self.defaults.is_public_index,
-                index.private_files.add_download,
-            ),
+            private_files=index.private_files,
             archives=archives,
             catalog=catalog,
             now=time.time,

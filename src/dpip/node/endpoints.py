@@ -1,0 +1,87 @@
+"""What answers package tools: pages, files and attestations."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from starlette.responses import Response
+
+from dpip.base.handlers.requests import header
+from dpip.cache.files.hits import counting_hits
+from dpip.node.extended_pages import ExtendedPages
+from dpip.node.private_index import PrivateIndex, require_login
+from dpip.simple.server import FileServer, PageResponses, ProvenanceResponses, locks_all_files
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+
+    from dpip.node.access.policy import Endpoint, View
+    from dpip.node.core import NodeCore
+    from dpip.simple.page import PageSource
+    from dpip.simple.server import FileHandler, RequestedFile
+
+
+@dataclass(frozen=True, slots=True)
+class PackageHandlers:
+    """Builds each handler for the `View` of its callers."""
+
+    core: NodeCore
+
+    def pages(self, view: View) -> PageResponses:
+        """Build what answers `/simple/`."""
+        return PageResponses(view.pages, self.core.pages.rendered, with_placeholders=True)
+
+    def project_pages(self, view: View) -> Endpoint:
+        """Build what answers `/simple/<name>`."""
+        plain = self.pages(view)
+        rendered = self.core.pages.rendered
+        extended = PageResponses(self._with_uploads(view), rendered, with_placeholders=True)
+
+        async def answer(request: Request, name: str) -> Response:
+            # uv writes down the index that it has asked. Other tools that lock may have this one
+            # as a mirror, as poetry does with its plugin, and then name the public index.
+            is_uv = (header(request, b"user-agent") or "").startswith("uv/")
+            pages = extended if is_uv or not locks_all_files(request) else plain
+            return await pages.project(request, name)
+
+        return answer
+
+    def private_index(self, view: View) -> Endpoint:
+        """Build what answers `/private/`."""
+        if not view.is_reader:
+            return require_login
+        return PrivateIndex(self.core.pages, self.core.index.routes).answer
+
+    def _with_uploads(self, view: View) -> PageSource:
+        return ExtendedPages(view.pages, self.core.index.routes) if view.is_reader else view.pages
+
+    def archives(self, view: View) -> FileHandler:
+        """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""
+        server = FileServer(
+            pages=self._with_uploads(view),
+            files=self.core.files,
+            offline=self.core.settings.offline,
+            stored_metadata=self.core.stored.catalog.metadata,
+        )
+
+        async def answer(request: Request, file: RequestedFile) -> Response:
+            # `Cache-Control: only-if-cached` gets a stored file, or 504 (RFC 9111, 5.2.1.7).
+            if file.only_stored and not await asyncio.to_thread(self._is_stored, file):
+                return Response(None, 504)
+            return await server.answer(request, file)
+
+        return counting_hits(answer, self.core.traffic)
+
+    def _is_stored(self, file: RequestedFile) -> bool:
+        """Return whether a file can be served without a request to another server."""
+        if self.core.files.whole(file.key, file.archive_name) is not None:
+            return True
+        if file.is_metadata:
+            return self.core.stored.catalog.metadata(file.key) is not None
+        return self.core.stored.contents.find(file.key) is not None
+
+    def attestations(self, _view: View) -> Endpoint:
+        """Build what answers for the provenance of downloaded files."""
+        return ProvenanceResponses(lambda _: None, self.core.provenances.get).of_download
