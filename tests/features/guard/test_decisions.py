@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import json
-from contextlib import closing
 from datetime import UTC, datetime
-from pathlib import Path
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 from tests.features.guard.records import record
 
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration
-from dpip.features.guard import alarms, news
+from dpip.features.guard import news
 from dpip.features.guard.osv import decode_advisory
 from dpip.features.guard.rules import (
     DAY,
@@ -25,9 +22,7 @@ from dpip.features.guard.rules import (
     Ruling,
     Subject,
 )
-from dpip.features.guard.store import GuardHistory, RulingLog
 from dpip.features.peers.news.trust import Trust, Verdict
-from dpip.store.databases import Databases
 from koinode import RID
 from koinode.signing import PrivateKey
 
@@ -105,14 +100,6 @@ def test_ranges(events: dict[str, str], affected: str) -> None:
     assert [each for each in versions if advisory.affects("a-b", each)] == affected.split()
 
 
-def test_stored_alarms_of_unknown_kinds_are_left_out(tmp_path: Path) -> None:
-    known = alarms.vanished("a", "a-1.tar.gz")
-    with closing(GuardHistory(tmp_path)) as history:
-        history.set_alarms("a", [known], NOW)
-        history.set_alarms("b", [replace(known, project="b", kind="similar-name")], NOW)
-        assert history.alarms(since=0) == [known]
-
-
 def test_verdicts_cannot_be_forged() -> None:
     key, other = PrivateKey.generate(), PrivateKey.generate()
     trusted, stranger = key.node_rid("security"), other.node_rid("security")
@@ -129,36 +116,12 @@ def test_verdicts_cannot_be_forged() -> None:
     assert not trust.hidden_from(stranger)(str(rid))
 
 
-class OlderRuling(Ruling, frozen=True):
-    private: bool = False
-
-
-def older_ruling(action: Action, issuer: str, *, private: bool) -> Ruling:
-    return OlderRuling(action, Subject("a"), "because", "", NOW, None, issuer, private)
-
-
-@pytest.mark.parametrize("action", [Action.BLOCK, Action.UNBLOCK])
-def test_only_the_public_verdicts_of_older_nodes_count(action: Action) -> None:
+def test_a_private_verdict_is_neither_applied_nor_passed_on() -> None:
     key = PrivateKey.generate()
     issuer = key.node_rid("security")
     trust = Trust(frozenset({issuer.id}))
-    public, private = (
-        RID.from_string(f"orn:pypi.verdict:{issuer.id}/{audience}/{Subject('a').key}")
-        for audience in ("public", "private")
-    )
-    assert news.verify(public, news.sign(older_ruling(action, str(issuer), private=False), key))
+    private = RID.from_string(f"orn:pypi.verdict:{issuer.id}/private/{Subject('a').key}")
     assert trust.judge(private, issuer) is Verdict.IGNORE
     assert trust.is_hidden(str(private))
-    signed = news.sign(older_ruling(action, str(issuer), private=True), key)
-    assert news.verify(private, signed) is None
-    assert news.verify(public, signed) is None, "anybody can change the RID"
-
-
-def test_a_private_ruling_in_an_older_home_is_not_applied(tmp_path: Path) -> None:
-    with Databases(tmp_path) as databases:
-        with databases.state.transaction() as connection:
-            for action, private in ((Action.UNBLOCK, False), (Action.BLOCK, True)):
-                body = msgspec.json.encode(older_ruling(action, "node+key", private=private))
-                row = (f"key block {private} {Subject('a').key}", NOW, body)
-                connection.execute("INSERT INTO rulings VALUES (?,?,?)", row)
-        assert [each.action for each in RulingLog(databases.state).latest()] == [Action.UNBLOCK]
+    block = replace(ruling(Action.BLOCK, "a"), issuer=str(issuer))
+    assert news.verify(private, news.sign(block, key)) is None

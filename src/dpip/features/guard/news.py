@@ -48,12 +48,6 @@ class _Signed(msgspec.Struct):
     signature: str
 
 
-class _Audience(msgspec.Struct):
-    """What older nodes sign in a ruling that is not about the public project of its name."""
-
-    private: bool = False
-
-
 def rid_of(ruling: Ruling) -> PypiVerdict:
     """Return the RID of the verdict for a ruling."""
     return PypiVerdict(key_hash(ruling.issuer), ruling.subject.key)
@@ -73,7 +67,6 @@ def verify(rid: RID, contents: Mapping[str, Any]) -> Ruling | None:
         ruling = msgspec.json.decode(signed.ruling[:MAX_SIZE], type=Ruling)
         is_valid = (
             rid == rid_of(ruling)
-            and not msgspec.json.decode(signed.ruling[:MAX_SIZE], type=_Audience).private
             and ruling.action is not Action.ALLOW
             and ruling.subject == Subject.parse(str(ruling.subject))
             and key_id(signed.public_key) == key_hash(ruling.issuer)

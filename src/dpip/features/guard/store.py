@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.base.system.databases import DatabaseFormat
-from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.rules import Action, Notice, Ruling
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.home import Home, prepare
@@ -24,7 +23,6 @@ from dpip.store.sqlite import handle_sqlite_error, open_database
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
-    from typing import Any
 
     from dpip.store.databases import Databases
     from dpip.store.state import State
@@ -55,7 +53,7 @@ class RulingLog:
     def add(self, ruling: Ruling) -> None:
         """Store a ruling durably. The owner's newest one wins, even if the clock was set back."""
         kind = "allow" if ruling.action is Action.ALLOW else "block"
-        # In older homes the third word is True for a peer's ruling about its own private project.
+        # "False" is a part of the topics that homes have stored.
         topic = f"{ruling.issuer.rpartition('+')[2]} {kind} False {ruling.subject.key}"
         with self._state.transaction() as connection:
             query = "SELECT ifnull(max(at), 0) FROM rulings WHERE topic=?"
@@ -74,9 +72,8 @@ class RulingLog:
         return self._rulings("SELECT body FROM rulings WHERE rowid>? ORDER BY rowid", after)
 
     def latest(self) -> list[Ruling]:
-        """Return the latest ruling of each issuer about each subject, except private ones."""
-        query = "SELECT body, max(at) FROM rulings WHERE topic NOT GLOB ? GROUP BY topic"
-        return self._rulings(query, "* block True *")
+        """Return the latest ruling of each issuer about each subject."""
+        return self._rulings("SELECT body, max(at) FROM rulings GROUP BY topic")
 
     def _rulings(self, query: str, *values: Any) -> list[Ruling]:
         rows = self._state.read(query, *values)
@@ -149,14 +146,8 @@ class GuardHistory:
 
     def alarms(self, since: float) -> list[Notice]:
         """Return the alarms that were raised after a time, newest first."""
-        # A topic starts with the kind. Another release of dpip may have stored other kinds.
-        query = """
-        SELECT body FROM alarms
-        WHERE since>?
-          AND substr(topic, 1, instr(topic, ' ') - 1) IN (SELECT value FROM json_each(?))
-        ORDER BY since DESC LIMIT ?
-        """
-        rows = self._read(query, since, msgspec.json.encode(ALARMS).decode(), MAX_ALARMS)
+        query = "SELECT body FROM alarms WHERE since>? ORDER BY since DESC LIMIT ?"
+        rows = self._read(query, since, MAX_ALARMS)
         return [msgspec.json.decode(body, type=Notice) for (body,) in rows]
 
     def _read(self, query: str, *values: Any) -> list[Any]:

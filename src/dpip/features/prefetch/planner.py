@@ -42,7 +42,6 @@ from dpip.resolver.inputs import FormatControl, to_request
 from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import (
     CandidateFile,
-    FactRequest,
     ProjectPage,
     Requirement,
     UnavailableFact,
@@ -415,7 +414,3 @@ def _choose(
 def by_filename(files: Iterable[CandidateFile]) -> list[CandidateFile]:
     """Return files in the order of their names."""
     return sorted(files, key=lambda file: file.filename)
-
-
-def _no_fetch(_needed: FactRequest) -> None:
-    raise AssertionError("stored packages are always known")

@@ -41,11 +41,6 @@ class Teams:
         rows = self._state.read("SELECT serial, confirmed_at FROM teams WHERE is_joined")
         return KeptRules(*rows[0]) if rows else None
 
-    def rules(self) -> bytes | None:
-        """Return the rules that hold, as they were given to `keep`."""
-        rows = self._state.read("SELECT rules FROM teams WHERE is_joined")
-        return bytes(rows[0][0]) if rows else None
-
     def of(self, key: str) -> tuple[KeptRules, bytes] | None:
         """Return the version and the rules of a team, joined or not; None if there are none."""
         rows = self._state.read("SELECT serial, confirmed_at, rules FROM teams WHERE key=?", key)
