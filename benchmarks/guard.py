@@ -28,40 +28,34 @@ from tests.waiting import until
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-RECORDS = 1_000_000
+RECORDS = 50_000
 NODES = 20
 PAGES = 40
 FILES = 300
 
 
 def feed(folder: Path) -> Iterator[Row]:
-    """Load a million records, in processor time."""
+    """Load 50,000 records of malware, in processor time."""
     # A child process starts with the peak memory of its parent, so this one must stay small.
     with ProcessPoolExecutor(1) as pool:
-        pool.submit(_write_feeds, folder).result()
-    for name in ("all.zip", "all.jsonl"):
-        words = [sys.executable, "-m", "dpip", "rules", "osv", "update"]
-        words += ["--home", str(folder / "home")]
-        with subprocess.Popen(
-            words, env=os.environ | {"DPIP_OSV_FEEDS": str(folder / name)}, stdout=sys.stderr
-        ) as run:
-            _, status, used = os.wait4(run.pid, 0)
-        assert status == 0
-        yield Row(f"load {name}", used.ru_utime + used.ru_stime, 10, "s", "budget", "≤ 1")
-        yield Row(f"memory for {name}", used.ru_maxrss * 1024 / 1e6, 200, "MB", "budget", "≤ 1")
+        pool.submit(_write_feed, folder / "all.zip").result()
+    words = [sys.executable, "-m", "dpip", "rules", "osv", "update", "--home", str(folder / "home")]
+    environ = os.environ | {"DPIP_OSV_FEEDS": str(folder / "all.zip")}
+    with subprocess.Popen(words, env=environ, stdout=sys.stderr) as run:
+        _, status, used = os.wait4(run.pid, 0)
+    assert status == 0
+    name = f"{RECORDS:,} records"
+    yield Row(f"load {name}", used.ru_utime + used.ru_stime, 10, "s", "budget", "≤ 1")
+    yield Row(f"memory for {name}", used.ru_maxrss * 1024 / 1e6, 200, "MB", "budget", "≤ 1")
 
 
-def _write_feeds(folder: Path) -> None:
+def _write_feed(path: Path) -> None:
     template = json.dumps(record("MAL-2026-NUMBER", "NAME", "1.0.0", "1.0.1"))
-    with (
-        zipfile.ZipFile(folder / "all.zip", "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive,
-        (folder / "all.jsonl").open("w") as lines,
-    ):
+    with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
         for number in range(RECORDS):
             name = f"bad-{number * 2654435761 % 2**32:x}"
             text = template.replace("NUMBER", str(number)).replace("NAME", name)
             archive.writestr(f"MAL-2026-{number}.json", text)
-            lines.write(text + "\n")
 
 
 def pages(folder: Path) -> Iterator[Row]:

@@ -202,7 +202,7 @@ class Home:
 
     def advisories(self, key: str) -> Path:
         """Return the copy of an OSV feed."""
-        return self.guard / f"osv-{key}.sqlite3"
+        return self.guard / f"osv-{key}.json"
 
 
 def _stem(name: str) -> str:

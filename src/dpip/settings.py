@@ -249,8 +249,7 @@ class Settings(NamedTuple):
     """Exempt from the cooldown: names, patterns such as acme-*, and URLs of indexes, separated by
     commas."""
     osv_feeds: TextList = ()
-    """OSV records for blocking malware and for offline audits: files, folders or URLs, separated
-    by commas."""
+    """OSV records for blocking malware: ZIP or JSON files, or their URLs, separated by commas."""
     page_max_age: Seconds = 300.0
     """How long a cached project page is served without asking upstream, except to clients that
     refresh it."""

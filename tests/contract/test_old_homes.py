@@ -112,7 +112,7 @@ REFUSED = [
 WITHOUT_DATABASES = [
     "status", "node stop", "node logs", "node open", "node restore requirements.txt",
     "config list", "config get name", "invite alice", "leave", "completion bash",
-    "rules osv export osv", "peers add http://127.0.0.1:9", "peers remove x",
+    "peers add http://127.0.0.1:9", "peers remove x",
     "peers forget orn:x.y:z",
 ]  # fmt: skip
 """They read only settings and logs, or ask a running node. So an old node can still be stopped."""

@@ -67,7 +67,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "rules who-has": ("features.guard.commands.who_has", "Find the machines that have a package"),
     "rules osv": (
         "features.guard.commands.osv",
-        "Load or export vulnerability and malware records",
+        "Load the records of malware",
     ),
     "rules route": (
         "features.private.commands.route",

@@ -12,6 +12,7 @@ import sqlite3
 from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import copied, version_of
+from dpip.base.system.files import write_atomically
 from dpip.ipfs.archive import LocalArchives
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ class GuestArchives(LocalArchives):
 
 
 def has_newer_pages(home: Home) -> bool:
-    """Return whether the keeper's databases have changed since a guest copied them."""
+    """Return whether the keeper's catalog or feeds have changed since a guest copied them."""
     with contextlib.suppress(OSError):
         return not home.catalog.exists() or home.catalog_version.read_text() != _version(home)
     return True
@@ -51,13 +52,13 @@ def copy_pages(home: Home) -> None:
         if home.shared.upstream_login_mark.exists():
             home.archives.mkdir(exist_ok=True)
             home.upstream_login_mark.touch()
-        for path in _databases(home):
-            target = home.root / path.relative_to(home.shared.root)
-            target.parent.mkdir(exist_ok=True)
+        for feed in _feeds(home):
+            write_atomically(home.guard / feed.name, feed.read_bytes())
+        if home.shared.catalog.exists():
             # Through SQLite, because a command on this machine may have the target open.
             with (
-                copied(path, home.root) as source,
-                contextlib.closing(sqlite3.connect(target)) as database,
+                copied(home.shared.catalog, home.root) as source,
+                contextlib.closing(sqlite3.connect(home.catalog)) as database,
             ):
                 source.backup(database)
         home.catalog_version.write_text(version)
@@ -66,11 +67,9 @@ def copy_pages(home: Home) -> None:
         log.warning("cannot copy the stored pages of %s: %s", home.shared.root, error)
 
 
-def _databases(home: Home) -> list[Path]:
-    shared = home.shared
-    found = [*sorted(shared.guard.glob(shared.advisories("*").name)), shared.catalog]
-    return [path for path in found if path.exists()]
+def _feeds(home: Home) -> list[Path]:
+    return sorted(home.shared.guard.glob(home.advisories("*").name))
 
 
 def _version(home: Home) -> str:
-    return " ".join(map(version_of, _databases(home)))
+    return " ".join(map(version_of, [*_feeds(home), home.shared.catalog]))

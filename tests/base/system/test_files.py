@@ -1,18 +1,15 @@
 from __future__ import annotations
 
 import os
-import sqlite3
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from dpip.base import output
 from dpip.base.system import files, locks, processes
-from dpip.base.system.databases import replace_database
 from dpip.base.system.programs import find_program
 from dpip.client.ipc.owner import Owner
 from dpip.home import Home, prepare
@@ -46,17 +43,6 @@ def test_threads_read_ranges_of_one_descriptor(tmp_path: Path) -> None:
     with files.open_shared(written(tmp_path / "a", content)) as file, ThreadPoolExecutor() as pool:
         pieces = pool.map(lambda at: files.read_at(file.fileno(), 7, at), range(0, len(content), 7))
         assert b"".join(pieces) == content
-
-
-def test_a_database_is_replaced_while_it_is_read(tmp_path: Path) -> None:
-    for name in ("old", "new"):
-        with closing(sqlite3.connect(tmp_path / name)) as database:
-            database.executescript(f"CREATE TABLE t AS SELECT '{name}'")
-    with closing(sqlite3.connect(tmp_path / "old")) as reader:
-        assert reader.execute("SELECT * FROM t").fetchall() == [("old",)]
-        replace_database(tmp_path / "new", tmp_path / "old")
-    with closing(sqlite3.connect(tmp_path / "old")) as reader:
-        assert reader.execute("SELECT * FROM t").fetchall() == [("new",)]
 
 
 def test_secrets_are_private_in_a_folder_that_is_not(tmp_path: Path) -> None:

@@ -1,27 +1,24 @@
-"""OSV feeds in all formats, and an audit with what a home exports."""
+"""OSV feeds in all formats."""
 
 from __future__ import annotations
 
+import io
 import json
-import os
-import subprocess
 import zipfile
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 from tests.features.guard.records import ask, command, path_of, record, wait_for_feeds
 from tests.features.peers.processes import filenames
-from tests.node.nodes import AnyNode, dpip, node
-from tests.programs import require
+from tests.node.nodes import AnyNode, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 from tests.waiting import until
 
 from dpip.base.http.transport import Transport
 from dpip.features.guard import feeds
-from dpip.features.guard.advisories import Advisories, NoOsvData
+from dpip.features.guard.advisories import Advisories, NoOsvData, copy_of
 
 RECORDS = [
     record("MAL-2026-1", "demo", "3.0"),
@@ -32,16 +29,13 @@ MEMBERS = {f"{each['id']}.json": json.dumps(each, indent=1).encode() for each in
 FORMS = {
     "zip": zip_bytes(MEMBERS),
     "array": json.dumps(RECORDS).encode(),
-    "lines": "\n".join(map(json.dumps, RECORDS)).encode(),
-    "response": json.dumps({"vulns": RECORDS}, indent=1).encode(),
 }
 ALL_OF_DEMO = json.dumps(record("MAL-2026-9", "demo", introduced="0"))
 WHEELS = [wheel("demo", version) for version in ("1.0", "2.0", "3.0")]
 
 
 def loaded(home: Path) -> list[str]:
-    with closing(Advisories(home, ["feed"])) as advisories:
-        return sorted(each.id for each in advisories.about("demo"))
+    return [each.id for each in Advisories(home, ["feed"]).malicious().get("demo", ())]
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -53,24 +47,65 @@ def test_a_broken_feed_lifts_no_block(tmp_path: Path, form: str) -> None:
         (tmp_path / "feed").write_bytes(broken)
         with pytest.raises(NoOsvData):
             feeds.update(tmp_path, "feed", Transport())
-        assert loaded(tmp_path) == ["MAL-2026-1", "PYSEC-2026-2"]
+        assert loaded(tmp_path) == ["MAL-2026-1"]
 
 
-def test_a_folder_with_zip64_and_an_invalid_file(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    folder = tmp_path / "feed" / "pypi"
-    folder.mkdir(parents=True)
-    monkeypatch.setattr(zipfile, "ZIP_FILECOUNT_LIMIT", 1)
-    (folder / "all.zip").write_bytes(zip_bytes(MEMBERS))
-    (folder / "broken.json").write_text("{")
-    (folder / "one.json").write_text(json.dumps(record("MAL-2026-4", "demo", "4"), indent=2))
+def test_an_invalid_record_lifts_no_block(tmp_path: Path) -> None:
+    one = json.dumps(record("MAL-2026-4", "demo", "4")).encode()
+    (tmp_path / "feed").write_bytes(zip_bytes(MEMBERS | {"one.json": one, "broken.json": b"{"}))
     assert feeds.update(tmp_path, "feed", Transport()).invalid == 1
-    assert loaded(tmp_path) == ["MAL-2026-1", "MAL-2026-4", "PYSEC-2026-2"]
-    (folder / "one.json").write_text('{"id": "MAL-20')
+    assert loaded(tmp_path) == ["MAL-2026-1", "MAL-2026-4"]
+    (tmp_path / "feed").write_bytes(zip_bytes(MEMBERS | {"one.json": one[:20]}))
     for force in (False, True):
-        assert feeds.update(tmp_path, "feed", Transport(), force=force).invalid == 2
+        assert feeds.update(tmp_path, "feed", Transport(), force=force).invalid == 1
         assert ("MAL-2026-4" in loaded(tmp_path)) != force
+
+
+def test_a_damaged_copy_lifts_no_block_and_is_replaced(tmp_path: Path) -> None:
+    (tmp_path / "feed").write_bytes(FORMS["zip"])
+    feeds.update(tmp_path, "feed", Transport())
+    copy_of(tmp_path, "feed").write_bytes(b"\0" * 100)
+    advisories = Advisories(tmp_path, ["feed"])
+    with pytest.raises(NoOsvData):
+        advisories.malicious()
+    feeds.update(tmp_path, "feed", Transport())
+    advisories.reload()
+    assert advisories.malicious().keys() == {"demo"}
+
+
+def test_the_later_record_of_two_feeds_counts(tmp_path: Path) -> None:
+    withdrawn = RECORDS[0] | dict.fromkeys(("modified", "withdrawn"), "2026-06-01T00:00:00Z")
+    for name, content in (("later", withdrawn), ("feed", RECORDS)):
+        (tmp_path / name).write_text(json.dumps(content))
+        feeds.update(tmp_path, name, Transport())
+    assert Advisories(tmp_path, ["later", "feed"]).malicious() == {}
+
+
+def test_other_forms_of_a_feed_are_refused(tmp_path: Path) -> None:
+    (tmp_path / "folder").mkdir()
+    (tmp_path / "lines").write_text("\n".join(map(json.dumps, RECORDS)))
+    (tmp_path / "response").write_text(json.dumps({"vulns": RECORDS}))
+    for name in ("folder", "lines", "response"):
+        with pytest.raises(NoOsvData, match="a feed is a ZIP"):
+            feeds.update(tmp_path, name, Transport())
+
+
+@pytest.mark.parametrize("limit", ["MAX_FEED", "MAX_UNPACKED", "MAX_KEPT"])
+def test_a_feed_has_limits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    (tmp_path / "feed").write_bytes(FORMS["zip"])
+    monkeypatch.setattr(feeds, limit, 400)
+    with pytest.raises(NoOsvData, match=r"too (large|many)"):
+        feeds.update(tmp_path, "feed", Transport())
+
+
+def test_a_zip_file_cannot_lie_about_its_sizes(tmp_path: Path) -> None:
+    for method in (zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2):
+        with zipfile.ZipFile(content := io.BytesIO(), "w", method) as archive:
+            archive.writestr("a.json", ALL_OF_DEMO + " " * feeds.MAX_RECORD)
+            archive.getinfo("a.json").file_size = len(ALL_OF_DEMO)
+        (tmp_path / "feed").write_bytes(content.getvalue())
+        with pytest.raises(NoOsvData):
+            feeds.update(tmp_path, "feed", Transport())
 
 
 def test_one_record_cannot_fill_the_disk(tmp_path: Path) -> None:
@@ -95,7 +130,6 @@ def test_feeds_are_followed_and_block_malware_only(running: AnyNode, tmp_path: P
     status, body = ask(running.url + path_of(WHEELS[2]))
     assert (status, b"MAL-2026-1" in body) == (403, True)
     until(lambda: ask(f"{running.url}/ipfs/f01551220{WHEELS[2].sha256}")[0] == 410)
-    assert "advisory PYSEC-2026-2" in command(running.home, "rules", "explain", "demo==1.0")
 
     (tmp_path / "all.zip").write_text(ALL_OF_DEMO)
     until(lambda: filenames(running.url, "demo") == [])
@@ -115,41 +149,3 @@ def test_a_feed_at_a_url_is_loaded_again(tmp_path: Path) -> None:
             assert filenames(running.url, "demo") == [each.filename for each in WHEELS[:2]]
             index.projects["feed"] = [Archive("all.zip", ALL_OF_DEMO.encode())]
             until(lambda: filenames(running.url, "demo") == [])
-
-
-def test_an_export_is_complete_or_fails(tmp_path: Path) -> None:
-    home, exported = tmp_path / "a", tmp_path / "db" / "osv-scanner" / "PyPI" / "all.zip"
-    export = ("rules", "osv", "export", str(tmp_path / "db"))
-    command(home, "config", "set", "osv_feeds", "feed")
-    done = dpip(*export, "--home", str(home))
-    assert (done.returncode, "no complete OSV data" in done.stderr) == (1, True)
-    assert not exported.exists()
-
-    (home / "feed").write_bytes(FORMS["array"])
-    command(home, "rules", "osv", "update")
-    command(home, *export)
-    with zipfile.ZipFile(exported) as archive:
-        found = {name: json.loads(archive.read(name)) for name in archive.namelist()}
-    assert found == {f"{each['id']}.json": each for each in RECORDS}
-
-
-@pytest.mark.process
-def test_osv_scanner_reads_an_export(tmp_path: Path) -> None:
-    home, project = tmp_path / "a", tmp_path / "project"
-    project.mkdir()
-    command(home, "config", "set", "osv_feeds", "feed")
-    (home / "feed").write_bytes(FORMS["zip"])
-    command(home, "rules", "osv", "update")
-    command(home, "rules", "osv", "export", str(tmp_path / "db"))
-    environ = os.environ | {
-        "HOME": str(tmp_path),
-        "OSV_SCANNER_LOCAL_DB_CACHE_DIRECTORY": str(tmp_path / "db"),
-    }
-    for version, is_affected in (("1.0", True), ("2.0", False)):
-        (project / "requirements.txt").write_text(f"demo=={version}\n")
-        done = subprocess.run(
-            [require("osv-scanner"), "--offline", "."],
-            cwd=project, env=environ, capture_output=True, text=True, check=False, timeout=100,
-        )  # fmt: skip
-        assert done.returncode == int(is_affected), done.stderr
-        assert ("PYSEC-2026-2" in done.stdout) == is_affected, done.stderr

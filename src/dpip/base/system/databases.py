@@ -11,7 +11,6 @@ import errno
 import os
 import shutil
 import sqlite3
-import sys
 import tempfile
 import time
 from dataclasses import dataclass
@@ -285,22 +284,3 @@ def _glance(path: Path) -> tuple[bytes, int, int] | None:
         if error.errno in {errno.ENOENT, errno.ESTALE}:
             return None
         raise
-
-
-def replace_database(source: Path, target: Path) -> None:
-    """Give `target` the content of `source`, atomically; `source` may be gone afterwards.
-
-    Raises OSError and sqlite3.Error.
-    """
-    try:
-        source.replace(target)
-    except PermissionError:
-        if sys.platform == "win32":
-            # SQLite lets nobody rename its open files there. This is one transaction instead.
-            with (
-                contextlib.closing(sqlite3.connect(source)) as new,
-                contextlib.closing(sqlite3.connect(target)) as old,
-            ):
-                new.backup(old)
-        else:
-            raise

@@ -28,5 +28,4 @@ def is_guarded(settings: Settings) -> bool:
             return False
         from dpip.features.guard.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
 
-        with closing(GuardPolicy(settings, state)) as policy:
-            return policy.has_rules
+        return GuardPolicy(settings, state).has_rules

@@ -52,7 +52,7 @@ class GuardOperations:
         }
 
     async def explain(self, subject: str) -> dict[str, Any]:
-        """Return the decisions, alarms and advisories about a subject."""
+        """Return the decisions and alarms about a subject."""
         return await self._service.explain(Subject.parse(subject))
 
     async def dismiss_alarms(self, subjects: list[str]) -> list[Notice]:

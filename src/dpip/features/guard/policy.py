@@ -78,7 +78,7 @@ class GuardPolicy:
         """The hashes in the lock files of the commands that are running."""
         self.version = 0
         self.feeds_tried = asyncio.Event()
-        if self.advisories.is_complete or not settings.osv_feeds:
+        if self.advisories.is_complete:
             self.feeds_tried.set()
         self._position = self.log.position()
         self._state: object = None
@@ -111,8 +111,16 @@ class GuardPolicy:
 
     def malicious(self, name: str) -> list[Advisory]:
         """Return the records about malware in a public project, from feeds and from the team."""
-        own = self.advisories.about(name, malicious=True)
-        return [*own, *self.team.malicious.get(name, ())]
+        return [*self.advisories.malicious().get(name, ()), *self.team.malicious.get(name, ())]
+
+    def with_malware(self) -> set[str]:
+        """Return the public projects that have such records."""
+        return {*self.advisories.malicious(), *self.team.malicious}
+
+    @property
+    def malware_version(self) -> object:
+        """A value that changes whenever these records may have changed."""
+        return self.advisories.version, self.team_serial
 
     def add(self, ruling: Ruling) -> None:
         """Store a ruling of another node, and apply it."""
@@ -146,10 +154,6 @@ class GuardPolicy:
         if not self.feeds_tried.is_set():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.feeds_tried.wait(), self._settings.timeouts.first_feeds)
-
-    def close(self) -> None:
-        """Close the copies of the OSV feeds."""
-        self.advisories.close()
 
     def _use(self, rulings: list[Ruling]) -> None:
         by_name: dict[str, list[Ruling]] = {}

@@ -115,7 +115,7 @@ class GuardService(Service, Explainer):
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
 
     async def aclose(self) -> None:
-        """Save the last activity and close the databases."""
+        """Save the last activity and close the history."""
         await asyncio.to_thread(self._close)
 
     def _close(self) -> None:
@@ -124,7 +124,6 @@ class GuardService(Service, Explainer):
             with contextlib.suppress(DpipError):
                 self.watch.history.add(activity.requests, activity.downloads)
         self.watch.history.close()
-        self.policy.close()
 
     async def set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
         """Exempt the files in the lock files of a command from the cooldown while it runs."""
@@ -195,7 +194,7 @@ class GuardService(Service, Explainer):
         return {"cooldown": policy.longest_cooldown, "blocks": len(policy.blocks), "alarms": alarms}
 
     async def explain(self, subject: Subject) -> dict[str, Any]:
-        """Return the decisions, alarms and advisories about a subject, after asking its index."""
+        """Return the decisions and alarms about a subject, after asking its index."""
         name = subject.name
         await self.policy.wait_for_feeds()
         with contextlib.suppress(DpipError):

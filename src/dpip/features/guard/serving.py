@@ -150,7 +150,7 @@ class BlockedContent:
         """The rules and the period of time for which `_refresh` has run."""
         self._state: object = None
         """The rules, the catalog and the store as `_scan` last saw them."""
-        self._feeds: tuple[str, ...] = ()
+        self._feeds: object = None
         self._change = 0
         """The last change of the catalog whose project was looked up in `_feeds`."""
         self._malicious: set[str] = set()
@@ -228,15 +228,13 @@ class BlockedContent:
     def _suspects(self) -> Iterator[tuple[str, str, str]]:
         """Yield the files that may be blocked by name, as `Guard.known_files` does."""
         catalog, policy = self._guard.catalog, self._guard.policy
-        of_team = policy.team.malicious
-        feeds = (*policy.advisories.version, *([str(policy.team_serial)] if of_team else ()))
         # A mirror has too many projects to look them all up for each scan. That is done only for
         # new feeds, and otherwise for the projects that have changed.
-        if self._feeds != feeds:
-            self._feeds, self._change, self._malicious = feeds, 0, set()
-        while self._feeds and (changed := catalog.changed_since(self._change, 5000)):
-            self._malicious |= policy.advisories.malicious_among([name for _, name in changed])
-            self._malicious |= {name for _, name in changed if name in of_team}
+        if self._feeds != policy.malware_version:
+            self._feeds, self._change, self._malicious = policy.malware_version, 0, set()
+        with_malware = policy.with_malware()
+        while with_malware and (changed := catalog.changed_since(self._change, 5000)):
+            self._malicious |= with_malware.intersection(name for _, name in changed)
             self._change = changed[-1][0]
         quarantined = catalog.quarantined()
         for name in {*policy.by_name, *self._malicious, *quarantined}:

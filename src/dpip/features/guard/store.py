@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 _HISTORY = """
 CREATE TABLE IF NOT EXISTS requests (name TEXT PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS requests_by_count ON requests (count);
 CREATE TABLE IF NOT EXISTS downloads (
   key TEXT NOT NULL, client TEXT NOT NULL, since REAL NOT NULL, UNIQUE (key, client)
 );
@@ -112,13 +111,10 @@ class GuardHistory:
                 (MAX_DOWNLOADS,),
             )
 
-    def most_requested(self, limit: int) -> dict[str, int]:
-        """Return the most requested projects with their counts."""
-        return dict(self._read("SELECT * FROM requests ORDER BY count DESC LIMIT ?", limit))
-
-    def was_requested(self, name: str) -> bool:
-        """Return whether a client has ever asked for a project."""
-        return bool(self._read("SELECT 1 FROM requests WHERE name=?", name))
+    def requested_among(self, names: Iterable[str]) -> set[str]:
+        """Return those of the projects that a client has ever asked for."""
+        query = "SELECT name FROM requests WHERE name IN (SELECT value FROM json_each(?))"
+        return {name for (name,) in self._read(query, msgspec.json.encode(list(names)).decode())}
 
     def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, float]]:
         """Return (file key, client, time) of each client's first download of these files."""

@@ -43,7 +43,7 @@ class UvSweeper:
                 return
             caches = known_caches(self._core.settings.home)
             # Not `policy.version`, which also grows with each command that has a lock file.
-            rules = (policy.blocks, policy.advisories.version, policy.team_serial, routes)
+            rules = (policy.blocks, policy.malware_version, routes)
             state = (rules, [each.folder for each in caches], time.monotonic() // REPEAT)
             if state != self._swept:
                 for cache in caches:

@@ -17,8 +17,8 @@ import msgspec
 from dpip.base.errors import UsageError
 from dpip.features.guard.alarms import age_unknown, malware_served
 from dpip.features.guard.environments import installations
-from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, short_line, version_of
-from dpip.features.guard.store import MAX_DOWNLOADS, GuardHistory
+from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, version_of
+from dpip.features.guard.store import GuardHistory
 from dpip.simple.routing import project_of, uploads_of
 from dpip.store.catalog.deletions import quarantined_elsewhere
 from dpip.store.catalog.tombstones import Reason
@@ -78,10 +78,10 @@ class Watch:
         catalog = self._guard.catalog
         if self._arriving or quarantined_elsewhere(catalog) != self._quarantined:
             return True
-        return catalog.last_change() != self._change or self._feeds != self._feeds_now()
-
-    def _feeds_now(self) -> object:
-        return self._guard.policy.advisories.version, self._guard.policy.team_serial
+        return (
+            catalog.last_change() != self._change
+            or self._feeds != self._guard.policy.malware_version
+        )
 
     def review(self, activity: ClientActivity) -> set[str]:
         """Save the activity and update the alarms; return the projects of downloaded files.
@@ -100,13 +100,13 @@ class Watch:
             self.history.add(requests, activity.downloads)
         due = requests.keys() - self._reviewed
         while changed := catalog.changed_since(self._change):
-            due.update(name for _, name in changed if self.history.was_requested(name))
+            due |= self.history.requested_among(name for _, name in changed)
             self._change = changed[-1][0]
-        if (feeds := self._feeds_now()) != self._feeds:
+        if (feeds := self._guard.policy.malware_version) != self._feeds:
             due |= self._with_malware()
             self._feeds = feeds
         quarantined = quarantined_elsewhere(catalog)
-        due.update(filter(self.history.was_requested, quarantined ^ self._quarantined))
+        due |= self.history.requested_among(quarantined ^ self._quarantined)
         self._quarantined = quarantined
         for name in due:
             found = [*self._malware_served(name), *self._guard.alarms(name)]
@@ -186,7 +186,7 @@ class Watch:
         ]
 
     def explain(self, subject: Subject) -> dict[str, Any]:
-        """Return what decides about each file of a subject, with alarms and vulnerabilities."""
+        """Return what decides about each file of a subject, and its alarms."""
         report, *others = (self._explain(guard, subject) for guard in self._guards.all())
         for other, part in product(others, ("files", "alarms")):
             report[part] += [row for row in other[part] if row not in report[part]]
@@ -215,29 +215,18 @@ class Watch:
                 row |= {"decision": "unlisted", "reason": "the page no longer lists it"}
             files.append({"filename": filename, "sha256": sha256, **row})
         names = {"", *(row["filename"] for row in files)}
-        records = guard.policy.advisories.about(name) if guard.is_public(name) else []
         block = rules.block(subject.version, "", subject.sha256)
         return {
             "subject": str(subject),
             "blocked": block and block.message,
             "files": list({(row["filename"], row["sha256"]): row for row in files}.values()),
             "alarms": [alarm for alarm in guard.alarms(name) if alarm.filename in names],
-            "advisories": [
-                {"id": short_line(record.id), "summary": short_line(record.summary or "")}
-                for record in records
-                if not subject.version or subject.is_range or record.affects(name, subject.version)
-            ],
         }
 
     def _with_malware(self) -> set[str]:
         """Return the requested projects that are, or were, known to have malware."""
-        policy = self._guard.policy
         found = {each.project for each in self.alarms() if each.kind is NoticeKind.MALWARE_SERVED}
-        if policy.advisories.version or policy.team.malicious:
-            names = self.history.most_requested(MAX_DOWNLOADS)
-            found |= policy.advisories.malicious_among(list(names))
-            found |= names.keys() & policy.team.malicious.keys()
-        return found
+        return found | self.history.requested_among(self._guard.policy.with_malware())
 
     def _malware_served(self, name: str) -> Iterator[Notice]:
         """Yield an alarm for each malicious release that a client or an environment has."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import os
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, NamedTuple
@@ -519,12 +519,8 @@ def stored_packages(
 def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterator[StoredPackages]:
     """Open what an offline node would offer to projects: all its indexes, under its rules."""
     home, routes = settings.home, routes_at(settings.home)
-    with (
-        opened(home) as archives,
-        Databases(home) as databases,
-        closing(GuardPolicy(settings, databases.state)) as policy,
-    ):
-        catalog = databases.catalog
+    with opened(home) as archives, Databases(home) as databases:
+        catalog, policy = databases.catalog, GuardPolicy(settings, databases.state)
         known = {key.removesuffix(UNVERIFIED) for key in catalog.indexes()}
         upstream = _urls_of_upstream(settings, catalog)
         record = read_record(home)

@@ -1,4 +1,4 @@
-"""`dpip rules explain`: why a release is served or not, with its alarms and advisories."""
+"""`dpip rules explain`: why a release is served or not, with its alarms."""
 
 from __future__ import annotations
 
@@ -40,7 +40,6 @@ def run(args: argparse.Namespace) -> int:
         elif hint:
             lines.append(f"  hint: {hint}")
     lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in found["alarms"]]
-    lines += [f"advisory {each['id']}: {each['summary']}" for each in found["advisories"]]
     if not lines:
         raise FileNotFound(f"no file of {subject} is known", hint="check the name and the version")
     print_result(found, *lines, as_json=args.json, is_prose=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -32,7 +31,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Print the rules; returns the exit code."""
     loaded = settings.load()
-    with Databases(loaded.home) as opened, closing(GuardPolicy(loaded, opened.state)) as policy:
+    with Databases(loaded.home) as opened:
+        policy = GuardPolicy(loaded, opened.state)
         summary = RuleSummary.of(policy, opened.state.routing_table())
         found = policy.log.entries() if args.log else [*summary.blocks, *summary.exceptions]
     if args.log:
