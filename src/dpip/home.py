@@ -129,7 +129,6 @@ class Home:
     node_users = _Entry("node.users")
     """A file for each command that is using the node."""
     mirror_lock = _Entry("mirror.lock")
-    import_lock = _Entry("import.lock")
     kubo_lock = _Entry("kubo.lock")
     refresh_lock = _Entry("refresh.lock")
 

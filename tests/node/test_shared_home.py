@@ -19,6 +19,7 @@ from tests.store.test_shared_state import guest_of
 from tests.waiting import until
 
 from dpip import settings
+from dpip.base.http.pip_config import public_index
 from dpip.client import control
 from dpip.home import Home
 
@@ -115,10 +116,9 @@ def test_a_job_gets_what_is_stored_and_writes_nothing(network: Network) -> None:
     login = network.machine("login")
     job = network.machine("compute", has_index=False, home_of=login)
     job.environ["SLURM_JOB_ID"] = "1"
-    upload = wheel("acme", "1.0")
-    (login.home / "dist").mkdir()
-    (login.home / "dist" / upload.filename).write_bytes(upload.content)
-    login.run("dpip resolve lamp; dpip download -d $TMPDIR lamp; dpip private import dist")
+    network.index.add("acme", wheel("acme", "1.0"))
+    login.run("dpip resolve lamp; dpip download -d $TMPDIR lamp")
+    login.run(f"dpip private import {public_index().url} --project acme --if-public take")
     login.run("dpip node stop")
     home = login.home / ".local/share/dpip"
     before = files(home)

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from tests.features.guard.records import ask, command
 from tests.features.guard.test_one_node import NEW, OLD, home, index  # noqa: F401 - fixtures
+from tests.features.private.old_index import import_archives
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.programs import require
@@ -300,12 +301,10 @@ def test_a_cached_page_of_an_extra_index_gives_no_private_name(home: Path, cache
 @pytest.mark.process
 def test_the_uploads_of_an_extended_project_are_known_files(home: Path, cache: Path) -> None:
     patched = wheel("demo", "2.0+acme1")
-    Path("up").mkdir()
-    Path("up", patched.filename).write_bytes(patched.content)
     install = ("run", "--", str(require("uv")), "pip", "install", "-t", "site", "demo==2.0+acme1")
     with node(home, DPIP_COOLDOWN="7 days"):
         command(home, "private", "extend", "demo")
-        command(home, "private", "import", "up")
+        import_archives(home, patched)
         done = dpip(*install)
         assert (done.returncode, "dpip: warning" in done.stderr) == (0, False), done.stderr
         command(home, "block", patched.sha256, "--why", "steals tokens")

@@ -6,10 +6,12 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from tests.features.guard.records import aged, ask, command
+from tests.features.private.old_index import import_archives
 from tests.node.nodes import LocalNode, node
 from tests.programs import require
 from tests.simple.fixture_index import wheel
@@ -114,14 +116,10 @@ def test_a_tool_that_reads_no_metadata_gets_the_reason_and_no_cached_file(
 
 def test_uploads_have_placeholders_and_are_not_hidden_by_one(running: LocalNode) -> None:
     built = wheel("young", "2.0")
-    uploads = {built.filename.replace("py3", "py2.py3"): built}
-    uploads |= {each.filename: each for each in (wheel("lamp", "2.0+a"), wheel("acme", "1.0"))}
+    universal = replace(built, filename=built.filename.replace("py3", "py2.py3"))
     for name in ("lamp", "young"):
         command(running.home, "private", "extend", name)
-    Path("up").mkdir()
-    for filename, archive in uploads.items():
-        Path("up", filename).write_bytes(archive.content)
-    command(running.home, "private", "import", "up")
+    import_archives(running.home, universal, wheel("lamp", "2.0+a"), wheel("acme", "1.0"))
     for subject in ("lamp==2.0", "acme"):
         block(running, subject)
     for index in ((), ("--index", f"{running.url}/private/")):

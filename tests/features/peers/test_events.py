@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from interop.peers import require
 from tests.features.peers.processes import filenames, rid
+from tests.features.private.old_index import import_archives
 from tests.node.nodes import AnyNode, dpip, node
 from tests.programs import ROOT
 from tests.simple.fixture_index import FixtureIndex, wheel
@@ -61,10 +62,7 @@ def new_token(office: AnyNode) -> str:
 
 
 def upload(office: AnyNode, name: str, version: str) -> None:
-    archive, folder = wheel(name, version), office.home.parent / f"{name}-{version}"
-    folder.mkdir()
-    (folder / archive.filename).write_bytes(archive.content)
-    command(office, "private", "import", str(folder))
+    import_archives(office.home, wheel(name, version))
 
 
 def stored(office: AnyNode) -> set[str]:

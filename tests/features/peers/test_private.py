@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 from tests.features.peers.processes import fetch, filenames, rid
-from tests.node.nodes import dpip, node
+from tests.features.private.old_index import import_archives
+from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
@@ -29,8 +30,6 @@ def spoken_of(home: Path, word: str) -> list[str]:
 
 def test_a_trusted_peer_gets_no_news_and_no_file_of_a_private_package(tmp_path: Path) -> None:
     private, flags = wheel("acme-tool", "1.0"), ("--offline",)
-    (tmp_path / "dist").mkdir()
-    (tmp_path / "dist" / private.filename).write_bytes(private.content)
     with node(tmp_path / "b", *flags) as unknown:
         environ: dict[str, Any] = {"DPIP_TRUSTED_NODES": rid(unknown.url)}
     environ["DPIP_PRIVATE_READERS"] = "10.9.9.0/24"
@@ -38,8 +37,7 @@ def test_a_trusted_peer_gets_no_news_and_no_file_of_a_private_package(tmp_path: 
         index.add("demo", wheel("demo", "1.0"))
         contact = ("--first-contact", a.url)
         with node(tmp_path / "b", *flags, *contact, DPIP_TRUSTED_NODES=rid(a.url)) as b:
-            done = dpip("private", "import", str(tmp_path / "dist"), DPIP_HOME=str(a.home))
-            assert done.returncode == 0, done.stderr
+            import_archives(a.home, private)
             assert filenames(a.url, "demo")
             # News is published in order.
             until(lambda: spoken_of(b.home, "pypi.project:demo"))

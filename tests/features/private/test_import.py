@@ -6,16 +6,13 @@ import asyncio
 import base64
 import contextlib
 import json
-import os
 import socket
-import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
-from filelock import FileLock
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, Response
 from tests.features.team.office import GOOD, Member, Office, in_office
@@ -24,13 +21,11 @@ from tests.node.nodes import dpip
 from tests.parity.indexes import COMPANY_WHEELS
 from tests.parity.servers import Server, Servers
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
-from tests.systems import needs_symlinks
 
 from dpip.base.errors import UsageError
-from dpip.cli.main import main
 from dpip.compose import CompleteNode
 from dpip.features.private import importing as private_import
-from dpip.features.private.import_sources import open_source
+from dpip.features.private.import_source import open_source
 from dpip.features.private.importing import (
     ImportTarget,
     PackageImporter,
@@ -38,9 +33,7 @@ from dpip.features.private.importing import (
     choose_projects,
 )
 from dpip.features.private.packages import ImportedFile, PrivatePackages
-from dpip.home import Home
 from dpip.simple.page import PageRequest
-from dpip.store.content_store import PARTIAL_AGE, delete_partial_downloads
 
 OLD = replace(wheel("acme-tool", "1.0", yanked="broken"), upload_time="2019-05-06T07:08:09Z")
 NEW = replace(wheel("acme-tool", "2.0"), requires_python=">=3.9")
@@ -54,11 +47,9 @@ def old_index(office: Office) -> FixtureIndex:
     return index
 
 
-async def run_import(
-    node: CompleteNode, place: str | Path, *patterns: str
-) -> dict[str, ProjectResult]:
+async def run_import(node: CompleteNode, place: str, *patterns: str) -> dict[str, ProjectResult]:
     loop, private = asyncio.get_running_loop(), PrivatePackages(node.stored.state)
-    async with open_source(str(place), node.settings) as source:
+    async with open_source(place, node.settings) as source:
 
         def accept(name: str, files: list[ImportedFile]) -> list[str]:
             accepting = node.features.private.uploads.accept_project(
@@ -66,11 +57,8 @@ async def run_import(
             )
             return asyncio.run_coroutine_threadsafe(accepting, loop).result()
 
-        def yank(filename: str, reason: str) -> None:
-            private.yank(filename, reason, "root")
-
         scratch, extends = node.stored.contents.files.scratch, node.index.routes().extends
-        target = ImportTarget(private, scratch, 2**20, accept, yank, extends)
+        target = ImportTarget(private, scratch, 2**20, accept, extends)
         results = await PackageImporter(source, target, lambda *_: None).run(
             await choose_projects(source, patterns)
         )
@@ -81,14 +69,6 @@ async def files_of(member: Member, name: str) -> dict[str, Any]:
     status, body = await member.get(f"/simple/{name}/")
     assert status == 200, body
     return {file["filename"]: file for file in json.loads(body)["files"]}
-
-
-def folder_with(office: Office, *archives: Archive) -> Path:
-    folder = office.folder / "packages"
-    (folder / "below").mkdir(parents=True, exist_ok=True)
-    for archive in archives:
-        (folder / "below" / archive.filename).write_bytes(archive.content)
-    return folder
 
 
 @in_office()
@@ -103,13 +83,12 @@ async def test_a_member_misses_no_release_while_a_project_moves(office: Office) 
     assert result.problems
     assert office.server.index.routes().source_of("acme-tool") == old.url
     assert PrivatePackages(office.server.stored.state).projects() == []
+    assert list(office.server.stored.contents.files.scratch.iterdir()) == []
 
-    before = old.count("/packages/")
     importing = asyncio.create_task(run_import(office.server, old.url))
     while not importing.done():
         assert (await files_of(alice, "acme-tool")).keys() == everything
     assert set(importing.result()["acme-tool"].imported) == everything
-    assert old.count("/packages/") == before + 1, "only the file that had failed is downloaded"
     assert list(office.server.stored.contents.files.scratch.iterdir()) == []
     assert office.server.stored.state.routes() == {}, "it would forbid uploads"
 
@@ -139,19 +118,19 @@ async def test_a_file_with_a_wrong_hash_stops_its_project_only(office: Office) -
 
 
 @in_office()
-async def test_a_second_import_adds_files_and_yanks_and_undoes_nothing(office: Office) -> None:
+async def test_a_second_import_adds_files_and_undoes_nothing(office: Office) -> None:
     old, private = old_index(office), PrivatePackages(office.server.stored.state)
     await run_import(office.server, old.url)
     private.yank(OLD.filename, None, "carol")
     private.delete(SOURCE.filename, "carol")
     later = wheel("acme-tool", "3.0")
-    old.projects["acme-tool"] = [OLD, replace(NEW, yanked="leaks"), SOURCE, later]
+    old.projects["acme-tool"] = [OLD, NEW, SOURCE, later]
     result = (await run_import(office.server, old.url))["acme-tool"]
-    assert (result.imported, result.yanked, result.present) == ([later.filename], [NEW.filename], 3)
+    assert (result.imported, result.present) == ([later.filename], 3)
     page = private.project("acme-tool")
     assert page is not None
     yanks = {file.filename: file.yanked for file in page.files}
-    assert yanks == {OLD.filename: None, NEW.filename: "leaks", later.filename: None}
+    assert yanks == {OLD.filename: None, NEW.filename: None, later.filename: None}
 
     old.projects["acme-tool"] = [replace(later, content=b"overwritten")]
     result = (await run_import(office.server, old.url))["acme-tool"]
@@ -162,34 +141,36 @@ async def test_a_second_import_adds_files_and_yanks_and_undoes_nothing(office: O
 async def test_a_name_keeps_its_source_if_a_file_would_be_missing(office: Office) -> None:
     office.route("acme-*", old_index(office).url)
     await (await office.member()).versions("demo")
-    results = await run_import(office.server, folder_with(office, NEW, SOURCE, GOOD))
+    other = office.enter_context(FixtureIndex())
+    other.add("acme-tool", NEW, SOURCE)
+    other.add("demo", GOOD)
+    results = await run_import(office.server, other.url)
     assert f"{OLD.filename} would be missing" in results["acme-tool"].problems[0]
     assert "hunter2" not in results["acme-tool"].problems[0]
     assert "comes from upstream" in results["demo"].problems[0]
     assert PrivatePackages(office.server.stored.state).projects() == []
 
     office.route("demo", "private")
-    await run_import(office.server, folder_with(office, OLD))
+    other.add("acme-tool", OLD)
+    await run_import(office.server, other.url)
     assert PrivatePackages(office.server.stored.state).projects() == ["acme-tool", "demo"]
 
 
 @in_office()
-async def test_a_folder_is_imported_with_its_times_and_odd_files(office: Office) -> None:
+async def test_odd_files_are_imported(office: Office) -> None:
     second_sdist = Archive("acme_tool-2.0.zip", b"PK")
     post_release = replace(sdist("acme-tool", "1.0-1"), filename="acme-tool-1.0-1.tar.gz")
     unreadable = Archive("acme_tool-0.1-py3-none-any.whl", b"no zip file")
     odd = (second_sdist, post_release, unreadable)
-    folder = folder_with(office, NEW, SOURCE, *odd, Archive("notes.txt", b""))
-    os.utime(folder / "below" / NEW.filename, (0, 1_500_000_000))
-    assert (await run_import(office.server, folder)).keys() == {"acme-tool"}
+    old = office.enter_context(FixtureIndex())
+    old.add("acme-tool", NEW, SOURCE, *odd)
+    assert (await run_import(office.server, old.url)).keys() == {"acme-tool"}
     files = await files_of(await office.member(), "acme-tool")
     assert files.keys() == {each.filename for each in (NEW, SOURCE, *odd)}
-    assert files[NEW.filename]["upload-time"] == "2017-07-14T02:40:00.000000Z"
     listed = (await office.server.pages.get(PageRequest("acme-tool"))).content.project.files
     assert [file.filename for file in listed if not file.unreadable and file.is_wheel] == [
         NEW.filename
     ]
-    assert (folder / "below" / NEW.filename).exists()
 
 
 @in_office()
@@ -208,14 +189,6 @@ async def test_a_page_brings_no_foreign_or_huge_files_and_no_false_dates(office:
 
 
 @in_office()
-async def test_half_a_copy_does_not_become_a_release(office: Office) -> None:
-    folder = folder_with(office, replace(NEW, content=NEW.content[:-100]))
-    [problem] = (await run_import(office.server, str(folder)))["acme-tool"].problems
-    assert problem.endswith(f"{NEW.filename} is damaged; replace or remove it")
-    assert PrivatePackages(office.server.stored.state).projects() == []
-
-
-@in_office()
 async def test_a_login_page_does_not_become_a_release(office: Office) -> None:
     old = old_index(office)
     old.switches.hashes = False
@@ -224,43 +197,6 @@ async def test_a_login_page_does_not_become_a_release(office: Office) -> None:
     assert problem == f"{NEW.filename} is damaged, and the index gives no hash"
     old.projects["acme-tool"] = [NEW]
     assert (await run_import(office.server, old.url))["acme-tool"].imported == [NEW.filename]
-
-
-@needs_symlinks
-@in_office()
-async def test_a_link_in_a_folder_imports_no_other_file(office: Office) -> None:
-    folder, other = folder_with(office, NEW), wheel("acme-lib", "1.0")
-    for name, secret in (("acme_tool", office.folder / "backup.tar"), ("env", folder / ".env")):
-        secret.write_bytes(b"hunter2")
-        (folder / f"{name}-9.0.tar.gz").symlink_to(secret)
-    (folder / ".annex.whl").write_bytes(other.content)
-    (folder / other.filename).symlink_to(".annex.whl")
-    results = await run_import(office.server, folder)
-    assert "is a link, but not to a package" in results["acme-tool"].problems[0]
-    assert PrivatePackages(office.server.stored.state).projects() == ["acme-lib"]
-
-
-@in_office()
-async def test_an_import_is_resumed_after_its_old_copies_were_deleted(office: Office) -> None:
-    old, home = old_index(office), office.server.settings.home
-    old.switches.truncate, old.switches.truncate_times = 10, 1
-    assert (await run_import(office.server, old.url))["acme-tool"].problems
-    page = old.page
-
-    def after_cleaning(*arguments: Any, **options: Any) -> Any:
-        delete_partial_downloads(home, time.time() + 2 * PARTIAL_AGE)
-        return page(*arguments, **options)
-
-    old.page = after_cleaning  # type: ignore[method-assign]
-    assert len((await run_import(office.server, old.url))["acme-tool"].imported) == 3
-
-
-def test_only_one_import_runs_at_a_time(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Two would move and replace each other's copies, also between verifying and storing them."""
-    (tmp_path / "home").mkdir()
-    with FileLock(Home(tmp_path / "home").import_lock):
-        assert main(["private", "import", str(tmp_path), "--home", str(tmp_path / "home")])
-    assert "another import is running" in capsys.readouterr().err
 
 
 @in_office()
@@ -284,8 +220,7 @@ async def test_a_wrong_source_is_explained(office: Office) -> None:
         body = b"<a href='/about/'>about</a>" if "links" in scope["path"] else b"<p>Welcome"
         await HTMLResponse(body)(scope, receive, send)
 
-    old, site, empty = old_index(office), await office.listen(web_site), office.folder / "empty"
-    empty.mkdir()
+    old, site = old_index(office), await office.listen(web_site)
     check_url = "hint: use the URL that pip takes as --index-url"
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -293,14 +228,13 @@ async def test_a_wrong_source_is_explained(office: Office) -> None:
         for source, *expected in (
             (old.url.replace("hunter2", "hunter3"), "refuses the login (401)", "the password"),
             (old.url.replace("alice:hunter2@", ""), "denied access (401)", "add credentials"),
-            (old.url.replace("http://", ""), "the source is neither a folder nor"),
+            (old.url.replace("http://", ""), "the source is not the http or https URL"),
             (office.index.origin, "returned 404", check_url),
             (f"{office.index.url}demo/", check_url),
             (site, f"found no wheels or source distributions in {site}", check_url),
             (f"{site}/links/", "found no wheels or source distributions", check_url),
             (nowhere, f"{nowhere} cannot be reached: ", "hint: check the URL and the network"),
-            (str(empty), f"found no wheels or source distributions in {empty}", "name a folder"),
-            (f"{empty}y", f"{empty}y is neither a folder nor"),
+            (str(office.folder), "is not the http or https URL", "twine"),
         ):
             code, output = await in_home(office, "alice", "private", "import", "--dry-run", source)
             assert code in {1, 2}, output

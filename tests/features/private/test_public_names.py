@@ -212,18 +212,18 @@ async def test_a_member_changes_none_of_the_teams_names(office: Office) -> None:
 
 @pytest.mark.process
 def test_a_migration_can_be_undone(tmp_path: Path) -> None:
-    (tmp_path / "old").mkdir()
-    for archive in (PATCH, GOOD, TOOL):
-        (tmp_path / "old" / archive.filename).write_bytes(archive.content)
-    home, importing = tmp_path / "home", f"private import {tmp_path / 'old'}"
+    home = tmp_path / "home"
 
     def run(words: str, code: int = 0) -> str:
         done = nodes.dpip(*words.split(), DPIP_HOME=str(home))
         assert done.returncode == code, done.stderr
         return done.stdout + done.stderr
 
-    with FixtureIndex() as index, nodes.node(home, "--index-url", index.url):
+    with FixtureIndex() as old, FixtureIndex() as index, nodes.node(home, "--index-url", index.url):
+        old.add("demo", PATCH, GOOD)
+        old.add("acme-tool", TOOL)
         index.add("demo", GOOD)
+        importing = f"private import {old.url}"
         assert "demo: skipped" in run(f"{importing} --dry-run", 1)
         assert "acme-tool: 1 file" in run(importing, 1)
         assert index.count("/simple/demo") + index.count("/simple/acme") == 0

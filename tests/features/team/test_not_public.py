@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
-from tests.features.private.test_import import NEW, SOURCE, folder_with, run_import
+from tests.features.private.test_import import NEW, old_index, run_import
 from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.test_members import IMPOSTOR, TOOL, company_index
 from tests.simple.fixture_index import Archive, FixtureIndex
@@ -82,7 +82,7 @@ async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> No
         patch.object(PrivatePackages, "add_project", side_effect=DiskFull("full")),
         pytest.raises(DiskFull),
     ):
-        await run_import(office.server, folder_with(office, NEW, SOURCE))
+        await run_import(office.server, old_index(office).url)
     restarted = office.node("server", private_readers=())
     assert await ways_out(office, restarted, NEW) == set()
 

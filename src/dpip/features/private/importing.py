@@ -1,11 +1,10 @@
-"""Import of packages from another index or a folder, as private packages.
+"""Import of packages from another index, as private packages.
 
 A name has one source, so a project moves in one step: its files are collected and verified in the
 home's scratch folder, and only then does the node list all of them together
 (`PrivateUploads.accept_project`). Until then the name keeps its old source.
 
-An interrupted import is resumed by running it again. Files that are listed are skipped, and
-collected ones are found again by their names.
+An interrupted import is resumed by running it again. Files that are listed are skipped.
 """
 
 from __future__ import annotations
@@ -13,26 +12,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-import os
-import tempfile
+import secrets
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import (
-    AlreadyRunning,
-    DiskFull,
-    DpipError,
-    HomeNotWritable,
-    NotRunning,
-    UsageError,
-)
-from dpip.base.system.files import sync
-from dpip.base.system.locks import try_lock
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, NotRunning, UsageError
+from dpip.base.system.files import create, remove, sync
+from dpip.features.private.import_source import CHECK_URL
 from dpip.features.private.packages import ImportedFile, format_time
-from dpip.home import Home, disk_errors
+from dpip.home import disk_errors
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.repository import AccessDenied, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import PRIVATE, Routes, normalize_route
@@ -41,7 +32,7 @@ from dpip.store.soundness import is_sound
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
-    from dpip.features.private.import_sources import ImportSource
+    from dpip.features.private.import_source import ImportSource
     from dpip.features.private.packages import PrivatePackages
     from dpip.simple.model import File
 
@@ -55,7 +46,7 @@ _ENDS_THE_IMPORT = (DiskFull, HomeNotWritable, NotRunning)
 
 @dataclass(slots=True)
 class ProjectResult:
-    """What happened to a project. `imported` and `yanked` are names of files.
+    """What happened to a project. `imported` has the names of files.
 
     `present` counts the files that were here before. Of the imported ones, `undated` had no date
     at the source, and `unverified` no hash.
@@ -63,7 +54,6 @@ class ProjectResult:
 
     name: str
     imported: list[str] = field(default_factory=list)
-    yanked: list[str] = field(default_factory=list)
     present: int = 0
     bytes: int = 0
     undated: int = 0
@@ -77,7 +67,7 @@ class ProjectResult:
 
 @dataclass(frozen=True, slots=True)
 class ImportTarget:
-    """The home that receives the packages. `accept` and `yank` let its node make the change.
+    """The home that receives the packages. `accept` lets its node make the change.
 
     `accept` returns the names of the files that it has left out, because upstream has them.
     `extends` says whether the files of a project will stand beside upstream's.
@@ -87,26 +77,7 @@ class ImportTarget:
     scratch: Path
     max_file_size: int
     accept: Callable[[str, list[ImportedFile]], list[str]]
-    yank: Callable[[str, str], None]
     extends: Callable[[str], bool]
-
-
-@contextlib.contextmanager
-def import_lock(home: Home) -> Iterator[None]:
-    """Lock a home for one import: two would move and replace each other's verified copies.
-
-    Raises AlreadyRunning and HomeNotWritable.
-    """
-    with disk_errors(home.root):
-        try:
-            release = try_lock(home.import_lock)
-        except TimeoutError:
-            message = f"another import is running on {home.root}"
-            raise AlreadyRunning(message, hint="wait until it has finished") from None
-    try:
-        yield
-    finally:
-        release()
 
 
 async def choose_projects(source: ImportSource, patterns: Sequence[str]) -> list[str]:
@@ -139,7 +110,7 @@ async def choose_projects(source: ImportSource, patterns: Sequence[str]) -> list
 
 def _has_no_packages(source: ImportSource) -> UsageError:
     message = f"found no wheels or source distributions in {source.name}"
-    return UsageError(message, hint=source.hint_if_empty)
+    return UsageError(message, hint=CHECK_URL)
 
 
 class PackageImporter:
@@ -153,9 +124,6 @@ class PackageImporter:
         self._progress = progress
         self._slots = asyncio.Semaphore(AT_ONCE)
         self._total = self._done = 0
-        self._collected = {
-            path.name.split(".")[0]: path for path in target.scratch.glob("import-*.*.part")
-        }
 
     async def run(self, names: Iterable[str], *, dry_run: bool = False) -> list[ProjectResult]:
         """Import projects. The problem of one does not stop the others.
@@ -164,24 +132,19 @@ class PackageImporter:
         """
         results = [ProjectResult(name) for name in names]
         plans = await asyncio.gather(*map(self._plan, results))
-        self._total = sum(len(new) for new, _ in plans)
+        self._total = sum(map(len, plans))
         if results and not (self._total or any(one.present or one.problems for one in results)):
             raise _has_no_packages(self._source)
-        for result, (new, yanks) in zip(results, plans, strict=True):
+        for result, new in zip(results, plans, strict=True):
             if dry_run:
                 result.imported = [file.filename for file in new]
-                result.yanked = [file.filename for file in yanks]
-                continue
-            with _noting_problem(result):
-                for file in yanks:
-                    await asyncio.to_thread(self._target.yank, file.filename, file.yanked or "")
-                    result.yanked.append(file.filename)
-                if new:
-                    await self._import(result, new)
+            elif new:
+                with _noting_problem(result), contextlib.ExitStack() as copies:
+                    await self._import(result, new, copies)
         return results
 
-    async def _plan(self, result: ProjectResult) -> tuple[list[File], list[File]]:
-        """Return the files of a project that are new, and those that the source has yanked."""
+    async def _plan(self, result: ProjectResult) -> list[File]:
+        """Return the files of a project that are new."""
         listed: dict[str, File] = {}
         async with self._slots:
             with _noting_problem(result):
@@ -193,8 +156,7 @@ class PackageImporter:
             }
         ours = self._target.private.released(result.name)
         spellings = {release_key(name): ours[name] for name in ours.keys() - listed.keys()}
-        changed_here = self._target.private.changed_files(result.name)
-        new, yanks = [], []
+        new = []
         for name, file in listed.items():
             sha256 = ours.get(name) or spellings.get(release_key(name))
             if not is_distribution_of(name, result.name):
@@ -205,13 +167,14 @@ class PackageImporter:
                 result.problems.append(f"{name} already exists here, with different content")
             else:
                 result.present += 1
-                if file.yanked is not None and name in ours and name not in changed_here:
-                    yanks.append(file)
-        return new, yanks
+        return new
 
-    async def _import(self, result: ProjectResult, files: list[File]) -> None:
-        # All files are tried, so that the next run needs only those that have failed.
-        found = await asyncio.gather(*map(self._collect, files), return_exceptions=True)
+    async def _import(
+        self, result: ProjectResult, files: list[File], copies: contextlib.ExitStack
+    ) -> None:
+        # No download may still be running when the copies are deleted.
+        collecting = (self._collect(file, copies) for file in files)
+        found = await asyncio.gather(*collecting, return_exceptions=True)
         collected = []
         for each in found:
             if isinstance(each, BaseException):
@@ -223,55 +186,40 @@ class PackageImporter:
         result.bytes = sum(sizes[name] for name in result.imported)
         result.undated = sum(each.uploaded is None for each in collected)
         result.unverified = sum(not file.hashes.keys() & HASHES for file in files)
-        for each in collected:
-            # The node has moved the files that it did not have.
-            Path(each.path).unlink(missing_ok=True)
 
-    async def _collect(self, file: File) -> ImportedFile:
-        """Return a verified copy of a file in the scratch folder."""
-        identity = repr((self._source.name, file.filename, sorted(file.hashes.items()), file.size))
-        stem = f"import-{hashlib.sha256(identity.encode()).hexdigest()[:32]}"
+    async def _collect(self, file: File, copies: contextlib.ExitStack) -> ImportedFile:
+        """Return a verified copy of a file in the scratch folder. `copies` will delete it."""
+        scratch = self._target.scratch
+        # After a crash, the node deletes it like any other partial download.
+        path = scratch / f"import-{secrets.token_hex(16)}.part"
+        # The node moves away the files that it does not have.
+        copies.callback(remove, path)
         async with self._slots:
             try:
-                path = self._resumed(stem) or await self._download(file, stem)
-                with disk_errors(path):
+                with disk_errors(scratch):
+                    scratch.mkdir(parents=True, exist_ok=True)
+                    modified = await self._download(file, path)
                     sha256 = await asyncio.to_thread(_verify, path, file)
             finally:
                 self._done += 1
                 self._progress(self._total, self._done)
-        modified = int(path.suffixes[0][1:])
         uploaded = _upload_time(file.upload_time, modified)
         return ImportedFile(
             str(path), file.filename, sha256, uploaded, file.yanked, file.requires_python
         )
 
-    def _resumed(self, stem: str) -> Path | None:
-        """Return the copy of an earlier run, and keep the node from deleting it for its age."""
-        if (path := self._collected.get(stem)) is not None:
-            with contextlib.suppress(OSError):
-                os.utime(path)
-                return path
-        return None
-
-    async def _download(self, file: File, stem: str) -> Path:
-        """Copy a file. Once it is complete and on disk, it is renamed to `STEM.MODIFIED.part`."""
-        scratch, limit = self._target.scratch, self._target.max_file_size
-        with disk_errors(scratch):
-            scratch.mkdir(parents=True, exist_ok=True)
-            descriptor, name = tempfile.mkstemp(".part", "import-", scratch)
-        try:
-            with disk_errors(scratch), os.fdopen(descriptor, "wb") as target:
-                async with self._source.open(file) as (chunks, modified):
-                    async for chunk in chunks:
-                        if target.tell() + len(chunk) > limit:
-                            hint = "raise the setting max_file_size"
-                            raise UpstreamInvalid(f"{file.filename} is too large", hint=hint)
-                        target.write(chunk)
+    async def _download(self, file: File, path: Path) -> float:
+        """Copy a file durably; return when it was last changed, or 0."""
+        async with self._source.open(file) as (chunks, modified):
+            with create(path, 0o600) as target:
+                async for chunk in chunks:
+                    if target.tell() + len(chunk) > self._target.max_file_size:
+                        hint = "raise the setting max_file_size"
+                        raise UpstreamInvalid(f"{file.filename} is too large", hint=hint)
+                    target.write(chunk)
                 target.flush()
-                await asyncio.to_thread(sync, descriptor)
-            return Path(name).replace(scratch / f"{stem}.{max(0, int(modified))}.part")
-        finally:
-            Path(name).unlink(missing_ok=True)
+                await asyncio.to_thread(sync, target.fileno())
+        return modified
 
 
 @contextlib.contextmanager
@@ -286,7 +234,7 @@ def _noting_problem(result: ProjectResult) -> Iterator[None]:
 
 
 def _verify(path: Path, file: File) -> str:
-    """Return the SHA-256 of a copy. Deletes it and raises UpstreamInvalid if the page disagrees."""
+    """Return the SHA-256 of a copy. Raises UpstreamInvalid if the page disagrees."""
     found = {}
     for name in {"sha256", *(file.hashes.keys() & HASHES)}:
         with path.open("rb") as content:
@@ -296,21 +244,19 @@ def _verify(path: Path, file: File) -> str:
     if file.size not in {None, path.stat().st_size}:
         wrong.append("size")
     if wrong:
-        path.unlink()
         raise UpstreamInvalid(f"{file.filename} does not have the {min(wrong)} that is listed")
     if not file.hashes.keys() & HASHES and not is_sound(path):
         # A released file cannot be replaced, so a login page in its place would stay forever.
-        path.unlink()
         raise UpstreamInvalid(f"{file.filename} is damaged, and the index gives no hash")
     return found["sha256"]
 
 
-def _upload_time(listed: str | None, modified: int) -> str | None:
+def _upload_time(listed: str | None, modified: float) -> str | None:
     """Return the time on the page, else that of the last change; None if neither is plausible."""
     now = datetime.now(UTC)
     with contextlib.suppress(ValueError, OverflowError):
         found = datetime.fromisoformat(listed or "")
         return format_time(min(now, found.replace(tzinfo=found.tzinfo or UTC).astimezone(UTC)))
-    if not modified:
+    if modified <= 0:
         return None
     return format_time(datetime.fromtimestamp(min(modified, now.timestamp()), UTC))

@@ -273,15 +273,6 @@ class PrivatePackages:
         """Return the SHA-256 of each file of a project by its name, including deleted files."""
         return {name: sha256 for sha256, name, _ in self._state.read(_RELEASED, *_pages(project))}
 
-    def changed_files(self, project: str) -> set[str]:
-        """Return the names of a project's files that are yanked or deleted, or were unyanked."""
-        rows = self._state.read(
-            "SELECT filename FROM uploads WHERE project IN (?,?) AND (yanked IS NOT NULL OR deleted"
-            " OR filename IN (SELECT filename FROM upload_log WHERE action='unyank'))",
-            *_pages(project),
-        )
-        return {filename for (filename,) in rows}
-
     def log(self, project: str | None = None) -> list[LogEntry]:
         """Return who did what to the files of a normalized project, or of all; oldest first."""
         rows = self._state.read(

@@ -3,7 +3,7 @@
     dpip private token add ci --project acme-tool     prints the secret, once
     dpip private token list | remove NAME|ID
     dpip private list | log [PROJECT]
-    dpip private import URL|FOLDER
+    dpip private import URL
     dpip private yank FILE --reason "…" | unyank FILE | delete FILE
     dpip private extend PROJECT | give-back PROJECT
 
@@ -47,7 +47,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     log = actions.add_parser("log", help="Show who uploaded, yanked and deleted what")
     log.add_argument("project", nargs="?", help="Show only this project")
     add_json(listing, log)
-    _import(actions.add_parser("import", help="Copy packages from another index or a folder"))
+    _import(actions.add_parser("import", help="Copy packages from another index"))
     yank = actions.add_parser("yank", help="Yank a file: installers skip it unless pinned")
     yank.add_argument(
         "--reason", default="", help="Reason, shown when the file is installed all the same"
@@ -68,7 +68,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def _import(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("source", metavar="URL|FOLDER", help="Index, as for pip's --index-url, or folder")
+    add("source", metavar="URL", help="Index, as for pip's --index-url")
     add(
         "--project",
         action="append",

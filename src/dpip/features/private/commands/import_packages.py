@@ -1,4 +1,4 @@
-"""`dpip private import`: copy the packages of another index or a folder into this home."""
+"""`dpip private import`: copy the packages of another index into this home."""
 
 from __future__ import annotations
 
@@ -15,14 +15,13 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.ipc.admin import Admin
-from dpip.features.private.changes import extend_project, yank_upload
-from dpip.features.private.import_sources import open_source
+from dpip.features.private.changes import extend_project
+from dpip.features.private.import_source import open_source
 from dpip.features.private.importing import (
     ImportTarget,
     PackageImporter,
     ProjectResult,
     choose_projects,
-    import_lock,
 )
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
@@ -38,7 +37,7 @@ if TYPE_CHECKING:
 
 def run(config: Settings, args: argparse.Namespace) -> int:
     """Import; the exit code is 1 if a project has a problem."""
-    with Databases(config.home) as databases, import_lock(databases.home):
+    with Databases(config.home) as databases:
         results = asyncio.run(_import(config, databases, args))
     for result in results:
         for filename in result.left_out:
@@ -86,9 +85,6 @@ async def _import(
             )
             return list(report["left_out"])
 
-        def yank(filename: str, reason: str) -> None:
-            changes.change(home, yank_upload, filename=filename, reason=reason, user=user)
-
         routes = databases.routes()
 
         def extends(name: str) -> bool:
@@ -96,7 +92,7 @@ async def _import(
 
         scratch = databases.home.partial_downloads.absolute()
         target = ImportTarget(
-            PrivatePackages(databases.state), scratch, config.max_file_size, accept, yank, extends
+            PrivatePackages(databases.state), scratch, config.max_file_size, accept, extends
         )
         with Progress("importing files") as progress:
             results = await PackageImporter(source, target, progress.show).run(
@@ -135,12 +131,7 @@ def _ask_node(config: Settings, operation: str, /, **arguments: object) -> Any:
 
 
 def _lines(results: list[ProjectResult], *, dry_run: bool) -> list[str]:
-    lines = [
-        f"{result.name}: {_files(len(result.imported))}"
-        + (f", {len(result.yanked)} yanked since the last import" if result.yanked else "")
-        for result in results
-        if result.imported or result.yanked
-    ]
+    lines = [f"{each.name}: {_files(len(each.imported))}" for each in results if each.imported]
     count = _files(sum(len(result.imported) for result in results))
     size = sum(result.bytes for result in results)
     summary = f"Would import {count}" if dry_run else f"Imported {count} ({format_size(size)})"
