@@ -65,15 +65,3 @@ def test_bypasses_are_found_everywhere(
 def test_a_missing_file_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["doctor", "-r", "gone.txt"]) == 2
     assert "gone.txt" in capsys.readouterr().err
-
-
-def test_projects_that_do_not_install_offline_are_named(
-    capsys: pytest.CaptureFixture[str], tmp_path: Path
-) -> None:
-    for name in ("one", "two"):
-        (tmp_path / name).mkdir()
-        (tmp_path / name / "requirements.txt").write_text("flask\n")
-    assert main(["doctor"]) == 0
-    said = capsys.readouterr().out
-    assert "0 of 2 projects in this folder install offline" in said
-    assert f"{Path('two', 'requirements.txt')}: missing" in said

@@ -210,10 +210,9 @@ def doctor_of_home() -> list[Callable[[Settings], DoctorReport]]:
 
 def doctor_of_folder() -> list[Callable[[Settings], DoctorReport]]:
     """Return the checks of the projects in the current folder. They are shown last."""
-    from dpip.features.prefetch.doctor import examine_projects
     from dpip.features.team.projects import examine_project
 
-    return [examine_project, examine_projects]
+    return [examine_project]
 
 
 # `dpip config set`

@@ -71,11 +71,12 @@ def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
     assert sorted(found(environments=True)) == sorted([*plain, *more])
 
 
-def test_too_large_folder_is_an_error(tmp_path: Path) -> None:
+def test_too_large_folder_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(projects, "MAX_FOLDERS", 3)
     for name in "abc":
         (tmp_path / name).mkdir()
     with pytest.raises(UsageError, match="more than 3 folders"):
-        list(projects.find([tmp_path], max_folders=3))
+        list(projects.find([tmp_path]))
 
 
 def test_a_project_needs_all_its_extras_and_groups_and_its_build(tmp_path: Path) -> None:

@@ -198,14 +198,13 @@ def read(
     platforms: Sequence[str] = (),
     *,
     installed: bool = False,
-    max_folders: int = MAX_FOLDERS,
 ) -> list[InstallTask]:
     """Read all projects below folders, for each Python version and platform.
 
     The default is each Python that a project may use, on this machine. With `installed`, virtual
     environments are projects, too. Raises UsageError.
     """
-    found = list(find(places, environments=installed, max_folders=max_folders))
+    found = list(find(places, environments=installed))
     found += [_active()] if installed else []
     projects = {(each.folder.resolve(), each.path.name): each for each in found}.values()
     target_of = lru_cache(maxsize=None)(_target)
@@ -295,9 +294,7 @@ def _target(python: str | None, platform: str | None) -> Target:
     return environment.target(python, None, [platform])
 
 
-def find(
-    places: Iterable[Path], *, environments: bool = False, max_folders: int = MAX_FOLDERS
-) -> Iterator[LocalProject]:
+def find(places: Iterable[Path], *, environments: bool = False) -> Iterator[LocalProject]:
     """Yield the projects below folders, and files that are given by name.
 
     Hidden folders are skipped, and virtual environments unless `environments`. Raises UsageError
@@ -311,9 +308,9 @@ def find(
         if not place.is_dir():
             raise UsageError(f"{place}: no such file or directory")
         for count, (name, folders, files) in enumerate(os.walk(place)):
-            if count == max_folders:
+            if count == MAX_FOLDERS:
                 raise UsageError(
-                    f"{place} has more than {max_folders:,} folders",
+                    f"{place} has more than {MAX_FOLDERS:,} folders",
                     hint="name the folders with your projects",
                 )
             folder = Path(name)

@@ -14,8 +14,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.errors import DpipError
-from dpip.features.prefetch import projects
 from dpip.features.prefetch.planner import Planner
 from dpip.features.prefetch.stored_packages import offline_packages
 from dpip.features.prefetch.trial_install import Trial
@@ -32,9 +30,6 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.projects import InstallTask
     from dpip.features.prefetch.stored_packages import StoredPackages
     from dpip.settings import Settings
-
-MAX_FOLDERS = 2000
-"""Number of folders in which a summary looks for projects."""
 
 
 class OfflineStatus(enum.StrEnum):
@@ -139,19 +134,3 @@ def _trial(task: InstallTask, mark: str | None) -> Trial | None:
         return None
     digest, trial = msgspec.json.decode(mark, type=tuple[str, Trial])
     return trial if digest == task.needs.digest else None
-
-
-def summary(folder: Path, settings: Settings) -> dict[str, OfflineStatus]:
-    """Return the status of each file that names packages below a folder.
-
-    Empty if that cannot be found out: in too many folders, or in a home that cannot be opened.
-    """
-    try:
-        tasks = projects.read([folder], max_folders=MAX_FOLDERS)
-        answers = check(tasks, settings)
-    except DpipError:
-        return {}
-    found: dict[str, list[OfflineAnswer]] = {}
-    for task, answer in zip(tasks, answers, strict=True):
-        found.setdefault(str(task.project), []).append(answer)
-    return {name: worst(each) for name, each in found.items()}
