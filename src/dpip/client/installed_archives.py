@@ -46,13 +46,11 @@ if TYPE_CHECKING:
     from dpip.ipfs import CID
     from dpip.ipfs.archive import ArchiveStore
     from dpip.ipfs.disk import Archives as Contents
-    from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
     from dpip.simple.filenames import Release
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
-    ListedFile = FileRecord | CandidateFile
     FilterUpstream = Callable[[ConfiguredIndex, Path, Catalog], PageFetcher]
 
 ORIGIN = "pip-cache"
@@ -215,7 +213,7 @@ def _roots(contents: Contents, files: list[FileRecord], sha256: str | None) -> d
 
 
 def import_cached(
-    cache: Path, files: Collection[ListedFile], archives: ArchiveStore, catalog: Catalog
+    cache: Path, files: Collection[FileRecord], archives: ArchiveStore, catalog: Catalog
 ) -> Iterator[str]:
     """Import files from pip's cache; yield their names."""
     wanted = {file.sha256: file for file in files}
@@ -250,7 +248,7 @@ def _older(entry: bytes) -> bytes | None:
     return body if isinstance(body, bytes) else None
 
 
-def _take(body: bytes, file: ListedFile, archives: ArchiveStore, catalog: Catalog) -> None:
+def _take(body: bytes, file: FileRecord, archives: ArchiveStore, catalog: Catalog) -> None:
     sha256 = file.sha256 or ""
     part = archives.scratch / f"{sha256}-{ORIGIN}.part"
     with disk_errors(part):

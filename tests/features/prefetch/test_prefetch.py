@@ -165,8 +165,6 @@ def test_what_is_missing_is_named_and_the_rest_is_fetched(
     with node(home, "--index-url", index.url):
         before = prefetch(home, "--check", tmp_path, code=1)
         assert [bool(each["missing"]) for each in before["projects"]] == [True, True]
-        planned = prefetch(home, "--dry-run", tmp_path, code=1)
-        assert planned["files"] == ["demo-1.0-py3-none-any.whl"]
         assert not was_downloaded(index, "demo-1.0-py3-none-any.whl")
         done = dpip("prefetch", str(tmp_path), DPIP_HOME=str(home))
     assert done.returncode == 1
@@ -358,22 +356,3 @@ def test_an_interrupted_run_is_continued(index: FixtureIndex, tmp_path: Path) ->
         assert (running.returncode, output, errors) == (130, b"", b"")
         index.switches.slow_piece = 0
         assert prefetch(home, project)["projects"][0]["missing"] == []
-
-
-def test_installed_packages_are_taken_from_pips_cache(index: FixtureIndex, tmp_path: Path) -> None:
-    venv.create(tmp_path / "venv", symlinks=os.name != "nt")
-    python, cache = tmp_path / "venv/bin/python", tmp_path / "cache"
-    subprocess.run(
-        [sys.executable, "-m", "pip", "--python", str(python), "install", "-q", "--index-url",
-         index.url, "--trusted-host", "127.0.0.1", "--cache-dir", str(cache), "demo==1.1"],
-        check=True,
-    )  # fmt: skip
-    home = tmp_path / "new-home"
-    with node(home, "--index-url", index.url):
-        found = prefetch(
-            home, "--installed", tmp_path,
-            VIRTUAL_ENV=str(tmp_path / "venv"), PIP_CACHE_DIR=str(cache),
-        )  # fmt: skip
-    assert found["files"] == []
-    assert len(found["projects"]) == 1
-    assert set(found["imported"]) == {"demo-1.1-py3-none-any.whl", "needed-2.0-py3-none-any.whl"}

@@ -58,17 +58,10 @@ def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
     ):  # fmt: skip
         write(tmp_path / name)
 
-    def found(*, environments: bool = False) -> list[str]:
-        return [
-            project.path.relative_to(tmp_path).as_posix()
-            for project in projects.find([tmp_path], environments=environments)
-        ]
-
+    found = [each.path.relative_to(tmp_path).as_posix() for each in projects.find([tmp_path])]
     plain = ["a/uv.lock", "a/dev-requirements.txt", "b/requirements/test.txt", "c/pyproject.toml"]
     plain += ["d/requirements.in", "e/setup.py", "e/requirements-dev.txt", "f/Pipfile"]
-    assert sorted(found()) == sorted(plain)
-    more = ["c/.venv/pyvenv.cfg", "c/env/pyvenv.cfg"]
-    assert sorted(found(environments=True)) == sorted([*plain, *more])
+    assert sorted(found) == sorted(plain)
 
 
 def test_too_large_folder_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -21,7 +22,7 @@ from dpip.cli.text import printable
 from dpip.client import control
 from dpip.features.prefetch import projects, readiness
 from dpip.features.prefetch.fetch import PrefetchResult, prefetch
-from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons
+from dpip.features.prefetch.project_pythons import Pythons
 from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
 from dpip.features.prefetch.trial_install import Trial, try_install
 from dpip.home import Home
@@ -54,14 +55,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Folders with projects, or lock and requirements files (default: this folder)",
     )
     add_targets(add)
-    add(
-        "--installed",
-        action="store_true",
-        help="Also fetch what the active environment and those in FOLDER have installed",
-    )
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--check", action="store_true", help="Download nothing, and say what is missing")
-    mode("--dry-run", action="store_true", help="Download nothing, and say how much there is to do")
     mode(
         "--build",
         action="store_true",
@@ -78,23 +73,19 @@ def run(args: argparse.Namespace) -> int:
     if args.build and args.platform:
         raise UsageError("--build installs on this machine, so it takes no --platform")
     loaded = settings.load()
-    tasks = projects.read(args.places, args.python, args.platform, installed=args.installed)
+    tasks = projects.read(args.places, args.python, args.platform)
     if not tasks:
         raise UsageError(
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
         )
-    if (home := Home(loaded.home)).is_guest and not (args.check or args.dry_run):
+    if (home := Home(loaded.home)).is_guest and not args.check:
         sys.stderr.write(
             f"warning: {home.keeper()} keeps this home, so what is fetched here is temporary, and"
             " for this machine only; for all machines, run this there\n"
         )
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
-    if args.dry_run:
-        pairs = zip(fetched.problems, tasks, strict=True)
-        answers = [OfflineAnswer(problems, task.needs.doubts) for problems, task in pairs]
-    else:
-        answers = _answers(tasks, fetched, _build(tasks, loaded, args), loaded)
+    answers = _answers(tasks, fetched, _build(tasks, loaded, args), loaded)
     by_file: dict[Path, Answers] = {}
     by_folder: dict[Path, Answers] = {}
     for task, answer in zip(tasks, answers, strict=True):
@@ -102,27 +93,16 @@ def run(args: argparse.Namespace) -> int:
         by_folder.setdefault(task.project.folder, []).append((task, answer))
     size = sum(file.size or 0 for file in fetched.files)
     listed = [_as_json(folder, each) for folder, each in by_folder.items()]
-    result = {
-        "files": [file.filename for file in fetched.files],
-        "bytes": size,
-        "imported": fetched.imported,
-        "projects": listed,
-    }
+    result = {"files": [file.filename for file in fetched.files], "bytes": size, "projects": listed}
     lines = [
-        printable(f"{path}: {line}")
-        for path, each in by_file.items()
-        for line in _lines(each, with_ready=not args.dry_run)
+        printable(f"{path}: {line}") for path, each in by_file.items() for line in _lines(each)
     ]
-    if not args.check:
-        verb = "Would download" if args.dry_run else "Downloaded"
-        more = f", and took {len(fetched.imported)} from pip's cache" if fetched.imported else ""
-        files = f"{verb} {counted(len(fetched.files), 'file')} ({format_size(size)})"
-        lines.append((files if fetched.files else "Nothing to download") + more)
+    if fetched.files:
+        lines.append(f"Downloaded {counted(len(fetched.files), 'file')} ({format_size(size)})")
+    elif not args.check:
+        lines.append("Nothing to download")
     statuses = [each["status"] for each in listed]
-    if not args.dry_run:
-        lines.append(
-            f"{statuses.count(OfflineStatus.READY)} of {len(listed)} projects install offline"
-        )
+    lines.append(f"{statuses.count(OfflineStatus.READY)} of {len(listed)} projects install offline")
     if (unknown := statuses.count(OfflineStatus.UNKNOWN)) and not args.build:
         lines.append(
             f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
@@ -159,7 +139,7 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
     }
 
 
-def _lines(answers: Answers, *, with_ready: bool) -> Iterator[str]:
+def _lines(answers: Answers) -> Iterator[str]:
     """Yield the answer for one file. Pythons with the same answer share their lines."""
     pythons: dict[tuple[OfflineStatus, tuple[str, ...]], list[str]] = {}
     for python in dict.fromkeys(task.python for task, _ in answers):
@@ -172,7 +152,7 @@ def _lines(answers: Answers, *, with_ready: bool) -> Iterator[str]:
         start = f"{status} for Python {', '.join(versions)}"
         if details:
             yield from (f"{start}: {line}" for line in _shortened(list(details)))
-        elif with_ready:
+        else:
             yield start
 
 
@@ -186,12 +166,11 @@ def _build(
     os.environ["DPIP_HOME"] = str(loaded.home.absolute())
     machine, trials = Pythons(os.environ), {}
     for number, task in enumerate(tasks):
-        if task.project.path.name != ENVIRONMENT:
-            if not args.quiet:
-                doing = f"installing a copy of {task.project} with Python {task.python}"
-                sys.stderr.write(f"dpip: {printable(doing)}\n")
-            trials[number] = try_install(task, machine.program(task.python), _through_node)
-            readiness.remember(task, trials[number], loaded.home)
+        if not args.quiet:
+            doing = f"installing a copy of {task.project} with Python {task.python}"
+            sys.stderr.write(f"dpip: {printable(doing)}\n")
+        trials[number] = try_install(task, machine.program(task.python), _through_node)
+        readiness.remember(task, trials[number], loaded.home)
     return trials
 
 
@@ -214,16 +193,10 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
             "the node works offline, so it downloads nothing",
             hint="run `dpip node stop`, or use --check",
         )
+    keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
     reading = Progress("resolving", quiet=args.quiet)
     loading = Progress("downloading", unit="B", quiet=args.quiet)
-    keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
-    try:
-        fetched = prefetch(
-            tasks, loaded, reading.show, loading.show, dry_run=args.dry_run, keep=keep
-        )
-    finally:
-        reading.close()
-        loading.close()
-    if not args.dry_run:
-        keep(fetched.plans, is_final=True)
+    with closing(reading), closing(loading):
+        fetched = prefetch(tasks, loaded, reading.show, loading.show, keep=keep)
+    keep(fetched.plans, is_final=True)
     return fetched

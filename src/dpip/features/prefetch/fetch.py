@@ -39,9 +39,7 @@ class PrefetchResult:
     """What `prefetch` did. `plans`, `problems` and `doubts` have an item for each task."""
 
     files: list[CandidateFile] = field(default_factory=list)
-    """Downloaded, or with `dry_run` still to be downloaded."""
-    imported: list[str] = field(default_factory=list)
-    """Names of files that pip's cache had."""
+    """Those that were downloaded."""
     needed: list[FileRecord] = field(default_factory=list)
     """All files that the projects need, except those that could not be downloaded."""
     plans: list[Plan] = field(default_factory=list)
@@ -55,7 +53,6 @@ def prefetch(
     reading: ShowProgress,
     loading: ShowDownloads,
     *,
-    dry_run: bool = False,
     keep: Callable[[Sequence[Plan]], None] = lambda _: None,
 ) -> PrefetchResult:
     """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
@@ -88,16 +85,10 @@ def prefetch(
             files = {file.url: file for plan in plans for file in plan.files if file not in failed}
             # Before the download, so that the size limit does not remove the first files to make
             # room for the last.
-            if not dry_run:
-                keep(plans)
+            keep(plans)
             missing = stored.missing(by_filename(files.values()))
-            if dry_run or not missing:
+            if not missing:
                 break
-            # pip's cache saves downloads, but only for the node's own index. Files of other indexes
-            # may be for the owner alone, and only the node marks them so.
-            own = stored.indexes.own
-            result.imported += own.import_cached([x for x in missing if stored.for_file(x) is own])
-            missing = stored.missing(missing)
             errors = client.download(missing)
             # The node also sends files that it cannot keep, as on a full disk. So the store is
             # asked again; an error of the download is the better reason, if there is one.
@@ -106,16 +97,11 @@ def prefetch(
         result.needed = [
             record for file in files.values() if (record := stored.for_file(file).record(file))
         ]
-        if dry_run:
-            result.files = missing
-        else:
-            # An archive at a URL may have been downloaded by the planner, for its dependencies.
-            arrived = stored.indexes.urls.stored_since(files.values(), began)
-            result.files = list({file.url: file for file in (*arrived, *result.files)}.values())
-            # `uv add` and `poetry add` resolve for all environments.
-            client.store_metadata(
-                {file for task in tasks for file in planner.other_wheels(task.needs)}
-            )
+        # An archive at a URL may have been downloaded by the planner, for its dependencies.
+        arrived = stored.indexes.urls.stored_since(files.values(), began)
+        result.files = list({file.url: file for file in (*arrived, *result.files)}.values())
+        # `uv add` and `poetry add` resolve for all environments.
+        client.store_metadata({file for task in tasks for file in planner.other_wheels(task.needs)})
     result.plans = plans
     for plan in plans:
         lacking = by_filename(plan.files & failed.keys())

@@ -59,8 +59,6 @@ class Pythons:
     def candidates(self, path: Path, tool: str) -> list[str]:
         """Return the versions with which a tool may install a file, one for each minor version."""
         folder = path.parent
-        if path.name == ENVIRONMENT:
-            return [_search(path, _IN_ENVIRONMENT) or current_target().python]
         if chosen := self.chosen(tool):
             return [chosen]
         named = _search(folder / "Pipfile", _IN_PIPFILE) if tool == "pipenv" else ""

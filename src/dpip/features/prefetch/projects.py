@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import DpipError, UsageError
-from dpip.base.http.pip_config import environment_python, extra_index_urls
+from dpip.base.http.pip_config import extra_index_urls
 from dpip.base.http.urls import index_root, split_credentials, without_credentials
 from dpip.client.project_indexes import (
     MAX_INDEXES,
@@ -26,7 +26,6 @@ from dpip.client.project_indexes import (
     project_indexes,
     user_indexes,
 )
-from dpip.client.target_environment import target_python
 from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
 from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons, minor
 from dpip.features.prefetch.project_tools import PIPFILE, default_index, tool_of, unread_settings
@@ -49,7 +48,6 @@ from dpip.resolver.markers import environment
 from dpip.resolver.markers.environment import ALIASES, current_target
 from dpip.resolver.project_files import ProjectFiles, declared_indexes, is_lock, repository_of
 from dpip.resolver.without_builds import LockedPackage, read_everything, read_lock
-from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
@@ -65,7 +63,7 @@ IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
 
 @dataclass(frozen=True, slots=True)
 class LocalProject:
-    """A file that names packages, or that of a virtual environment."""
+    """A file that names packages."""
 
     path: Path
     place: Path | None = None
@@ -193,20 +191,13 @@ class InstallTask:
 
 
 def read(
-    places: Sequence[Path],
-    pythons: Sequence[str] = (),
-    platforms: Sequence[str] = (),
-    *,
-    installed: bool = False,
+    places: Sequence[Path], pythons: Sequence[str] = (), platforms: Sequence[str] = ()
 ) -> list[InstallTask]:
     """Read all projects below folders, for each Python version and platform.
 
-    The default is each Python that a project may use, on this machine. With `installed`, virtual
-    environments are projects, too. Raises UsageError.
+    The default is each Python that a project may use, on this machine. Raises UsageError.
     """
-    found = list(find(places, environments=installed))
-    found += [_active()] if installed else []
-    projects = {(each.folder.resolve(), each.path.name): each for each in found}.values()
+    projects = {(each.folder.resolve(), each.path.name): each for each in find(places)}.values()
     target_of = lru_cache(maxsize=None)(_target)
     tasks: list[InstallTask] = []
     machine, own = Pythons(os.environ), minor(current_target().python)
@@ -232,8 +223,6 @@ def read(
 
 
 def _python_doubts(project: LocalProject, tool: str, python: str, machine: Pythons) -> list[str]:
-    if project.path.name == ENVIRONMENT:
-        return []
     if machine.chosen(tool) is None:
         return [f"the variable {tool.upper()}_PYTHON is not taken into account"]
     # uv would have to download it.
@@ -264,10 +253,9 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
     elif tool != "pip":
         own += [each.url for each in project_indexes(folder) if each.for_all_names]
         needs.build_indexes = tuple(filter(None, map(index_root, own)))[:MAX_INDEXES]
-    if project.path.name != ENVIRONMENT:
-        unread = dict(unread_settings(tool, folder, os.environ))
-        needs.doubts += (f"{name} is not taken into account" for name in unread)
-        needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, str(unread)])
+    unread = dict(unread_settings(tool, folder, os.environ))
+    needs.doubts += (f"{name} is not taken into account" for name in unread)
+    needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, str(unread)])
 
 
 def _digest(texts: Iterable[str]) -> str:
@@ -279,26 +267,17 @@ def _is_covered(project: LocalProject, covered: Set[Path]) -> bool:
     return is_project(project.path) and project.folder.resolve() in covered
 
 
-def _active() -> LocalProject:
-    """Return the environment that `dpip install` installs into."""
-    named = os.environ.get("VIRTUAL_ENV")
-    folder = (
-        Path(named) if named else (target_python(os.environ) or environment_python()).parents[1]
-    )
-    return LocalProject(folder / ENVIRONMENT)
-
-
 def _target(python: str | None, platform: str | None) -> Target:
     if platform is None or platform in ALIASES or "-" in platform:
         return environment.target(python, platform)
     return environment.target(python, None, [platform])
 
 
-def find(places: Iterable[Path], *, environments: bool = False) -> Iterator[LocalProject]:
+def find(places: Iterable[Path]) -> Iterator[LocalProject]:
     """Yield the projects below folders, and files that are given by name.
 
-    Hidden folders are skipped, and virtual environments unless `environments`. Raises UsageError
-    for a place that does not exist or has too many folders.
+    Hidden folders and virtual environments are skipped. Raises UsageError for a place that does
+    not exist or has too many folders.
     """
     for place in places:
         if place.is_file():
@@ -320,8 +299,6 @@ def find(places: Iterable[Path], *, environments: bool = False) -> Iterator[Loca
             yield from (
                 LocalProject(folder / each, place) for each in _named(folder, sorted(files))
             )
-            if environments:
-                yield from (LocalProject(folder / each / ENVIRONMENT) for each in inner)
 
 
 def _named(folder: Path, files: Sequence[str]) -> list[str]:
@@ -366,9 +343,7 @@ def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None
         # uv reports invalid settings itself.
         with suppress(UsageError):
             apply_settings(ProjectFolder(path.parent, files), needs.uv_settings, {})
-    if path.name == ENVIRONMENT:
-        needs.locked += _installed(path.parent)
-    elif path.name == PIPFILE:
+    if path.name == PIPFILE:
         needs.doubts.append("it has no Pipfile.lock")
     elif is_lock(path.name):
         _add_lock(path, files, target, needs)
@@ -468,15 +443,6 @@ def _add_settings(inputs: Inputs, needs: Needs) -> None:
         else:
             shown = without_credentials(url).partition("?")[0]
             needs.doubts.append(f"--find-links {shown} is not taken into account")
-
-
-def _installed(folder: Path) -> Iterator[LockedPackage]:
-    """Yield the packages of a virtual environment that were installed from an index."""
-    for pattern in ("lib/python*/site-packages", "Lib/site-packages"):
-        for info in sorted(folder.glob(f"{pattern}/*.dist-info")):
-            name, _, release = info.stem.partition("-")
-            if release and not (info / "direct_url.json").exists():
-                yield LockedPackage(normalize(name), release)
 
 
 def _is_package(path: Path, files: ProjectFiles) -> bool:

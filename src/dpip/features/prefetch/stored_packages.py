@@ -28,7 +28,6 @@ from dpip.base.http.pip_config import (
 from dpip.base.http.urls import index_root, location_of, origin
 from dpip.base.invitation import Invitation
 from dpip.client import control
-from dpip.client.installed_archives import import_cached, pip_cache
 from dpip.client.ipc.process import read_record
 from dpip.client.named_files import as_requested
 from dpip.client.project_indexes import MAX_INDEXES
@@ -180,13 +179,6 @@ class StoredIndex:
         if record is not None and record.source != DEFAULT_SOURCE:
             return True
         return any(url.startswith("ipfs://") for url in self._catalog.file_urls(name).values())
-
-    def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
-        """Import the files that pip's cache has; return their names."""
-        folder = pip_cache()
-        if folder is None:
-            return []
-        return list(import_cached(folder, files, self._archives.files, self._catalog))
 
     def listed(self, name: str) -> ProjectPage | UnavailableFact:
         """Return a project with all files on its stored page."""
