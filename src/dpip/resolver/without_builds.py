@@ -240,8 +240,8 @@ class _LocalPackages:
         ]
         if not fitting:
             return ""
-        version, wheel = max(fitting)
-        self.inputs.linked.append((wanted, str(version)))
+        _, wheel = max(fitting)
+        self.inputs.linked.append(wanted.name)
         return file_url(wheel)
 
     def _add_wheel(self, path: Path, given: UserRequirement) -> None:

@@ -177,24 +177,23 @@ def test_what_is_missing_is_named_and_the_rest_is_fetched(
 
 
 def with_wheels(folder: Path, text: str) -> Path:
-    """Return a project that has inhouse 1.0 and outdated 1.0 in a folder of --find-links."""
+    """Return a project that has inhouse 1.0 in a folder of --find-links."""
+    made = wheel("inhouse", "1.0")
     (folder / "wheels").mkdir(parents=True, exist_ok=True)
-    for made in (wheel("inhouse", "1.0"), wheel("outdated", "1.0")):
-        (folder / "wheels" / made.filename).write_bytes(made.content)
+    (folder / "wheels" / made.filename).write_bytes(made.content)
     return requirements(folder, f"--find-links wheels\n{text}")
 
 
 def test_uv_gets_an_answer_from_each_index_that_it_asks(
     index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It asks about wheels in --find-links too, and the index in its variable first."""
-    index.add("outdated", wheel("outdated", "2.0"))
+    """It asks the index in its variable first."""
     home, uv = tmp_path / "home", str(programs.require("uv"))
     with node(home, "--index-url", index.url):
         with FixtureIndex() as in_file, FixtureIndex() as in_variable:
             in_file.add("own", wheel("own", "1.0", requires=["needed"]))
-            text = f"--extra-index-url {in_file.url}\ninhouse\noutdated\nown\n"
-            monkeypatch.chdir(with_wheels(tmp_path / "project", text))
+            text = f"--extra-index-url {in_file.url}\nown\n"
+            monkeypatch.chdir(requirements(tmp_path / "project", text))
             monkeypatch.setenv("UV_INDEX", in_variable.url)
             monkeypatch.setenv("UV_DEFAULT_INDEX", index.url)
             prefetch(home, requirements(tmp_path / "other", "demo\n"))
@@ -205,12 +204,7 @@ def test_uv_gets_an_answer_from_each_index_that_it_asks(
         words = ("pip", "install", "--no-cache", "--python", sys.executable, "--target", "out")
         done = dpip("run", "--", uv, *words, "-r", "requirements.txt", DPIP_HOME=str(home))
         assert done.returncode == 0, done.stderr
-    assert {path.stem for path in Path("out").glob("*.dist-info")} == {
-        "inhouse-1.0",
-        "outdated-2.0",
-        "own-1.0",
-        "needed-2.0",
-    }
+    assert {path.stem for path in Path("out").glob("*.dist-info")} == {"own-1.0", "needed-2.0"}
     # Its files are stored, but nobody has asked this index about it.
     requirements(Path(), f"{text}demo\n")
     [found] = prefetch(home, "--check", code=1)["projects"]
@@ -222,16 +216,15 @@ def test_uv_gets_an_answer_from_each_index_that_it_asks(
 def test_what_may_take_a_tool_to_other_files_or_indexes_is_unknown(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
-    index.add("needy", wheel("needy", "1.0", requires=["inhouse>=2"]))
-    with_wheels(tmp_path / "code" / "newer", "inhouse\nneedy\n")
-    with_wheels(tmp_path / "code" / "twice", "inhouse\ninhouse>=2\n")
+    with_wheels(tmp_path / "code" / "folder", "inhouse\n")
+    with_wheels(tmp_path / "code" / "folder-alone", "--no-index\ninhouse\n")
     best = requirements(tmp_path / "code" / "with-strategy", "demo\n")
     (best / "uv.toml").write_text('[pip]\nindex-strategy = "unsafe-best-match"\n')
     with node(tmp_path / "home", "--index-url", index.url):
         found = prefetch(tmp_path / "home", tmp_path / "code", code=1)["projects"]
-    doubt = "inhouse>=2 needs more than the wheel that was taken from --find-links"
+    doubt = "inhouse is in a folder of --find-links, but the tool asks the indexes for it too"
     strategy = f"index-strategy in {best / 'uv.toml'} is not taken into account"
-    assert [each["unknown"] for each in found] == [[doubt], [doubt], [strategy]]
+    assert [each["unknown"] for each in found] == [[doubt], [strategy]]
 
 
 def test_one_bad_line_does_not_stop_the_others(index: FixtureIndex, tmp_path: Path) -> None:

@@ -25,7 +25,6 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
-from packaging.version import Version
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, without_credentials
@@ -36,14 +35,12 @@ from dpip.features.prefetch.stored_packages import (
     IndexOrder,
     StoredPackages,
 )
-from dpip.resolver import ResolveRequest, Solution, UserRequirement
-from dpip.resolver.formats.requirements_txt import Inputs
-from dpip.resolver.inputs import FormatControl, to_request
+from dpip.resolver import ResolveRequest, Solution
+from dpip.resolver.inputs import FormatControl
 from dpip.resolver.markers.environment import matches_anywhere
 from dpip.resolver.search.facts import (
     CandidateFile,
     ProjectPage,
-    Requirement,
     UnavailableFact,
 )
 from dpip.resolver.stored import archive_at, linked_project, locked_file, solve_stored
@@ -98,11 +95,11 @@ class Planner:
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {found}")
             else:
                 plan.files.add(found)
-        waiting = [*self._newer_than_linked(task, formats), *needs.requests]
+        waiting = list(needs.requests)
         built, locked = set[CandidateFile](), set(plan.files)
         indexes = self._indexes(needs, solved=True)
         # The names that the tool will look up on its indexes.
-        names = {each.name for each, _ in needs.linked}
+        names = set[str]()
         # The first round solves the requirements of the project. Each later one solves those for
         # building the source archives that the round before has chosen.
         while True:
@@ -110,7 +107,6 @@ class Planner:
                 pins = self._add_solution(alternatives, indexes, plan)
                 # A package with a source is looked for there alone.
                 names |= {pin.name for pin in pins if not (pin.written or pin.url)}
-                plan.doubts += needs.beyond_linked(_required_by(pins, task.target))
                 # The last request is that of the project; those before it are for builds.
                 if needs.universal is not None and needs.requests[-1:] == [alternatives]:
                     # One reason is enough to make the answer "unknown".
@@ -176,27 +172,6 @@ class Planner:
         has_other_sources = needs.is_for_pip and last != OWN
         links = tuple(needs.link_pages)
         return IndexOrder((*first, last), has_other_sources, links, needs.has_only_links)
-
-    def _newer_than_linked(
-        self, task: InstallTask, formats: FormatControl
-    ) -> Iterator[tuple[ResolveRequest, ...]]:
-        """Yield a request for each release on an index that tools prefer to one in --find-links."""
-        linked = task.needs.linked
-        pages = self._pages([LockedPackage(each.name, found) for each, found in linked], task.needs)
-        for (wanted, version), (_, page) in zip(linked, pages, strict=True):
-            if isinstance(page, str):
-                continue
-            # With demo 1.0 in a folder of wheels and demo 2.0 on the index, pip takes 2.0, and
-            # offline it needs that file. The first newer release that it can install is requested.
-            newer = (each for each in page.versions if Version(each) > Version(version))
-            for release in SpecifierSet(wanted.specifier).filter(newer):
-                file = _choose(LockedPackage(wanted.name, release), page, task.target, formats)
-                if not isinstance(file, str) and file.yanked is None:
-                    given = UserRequirement(replace(wanted, specifier=f"=={release}"))
-                    # The other wheels of --find-links may be on no index at all.
-                    others = [each.name for each, _ in linked if each.name != wanted.name]
-                    yield (to_request(Inputs([given], excluded=others), task.target),)
-                    break
 
     def _unanswered(self, names: Sequence[str], indexes: IndexOrder) -> Iterator[str]:
         """Yield a doubt for each index of which an answer that a tool may ask for is not stored.
@@ -367,13 +342,6 @@ class Planner:
                 solved = f"{solved.removesuffix('.')}; {why}"
             self._solved[key] = solved
         return self._solved[key]
-
-
-def _required_by(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
-    for pin in pins:
-        for each in pin.record.requires:
-            if any(target.matches(each.marker, extra) for extra in ("", *pin.extras)):
-                yield each
 
 
 def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Needs) -> Iterator[str]:

@@ -117,8 +117,6 @@ class Needs:
     """The URLs in --find-links."""
     has_only_links: bool = False
     """Whether the tool asks no index besides those pages."""
-    linked: list[tuple[Requirement, str]] = field(default_factory=list)
-    """Requirements with the version of a wheel in --find-links. Tools ask the indexes too."""
     logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
     uv_settings: Inputs = field(default_factory=Inputs, repr=False)
@@ -142,19 +140,6 @@ class Needs:
             exclude_newer_packages=self.uv_settings.exclude_newer_packages,
         )
 
-    def beyond_linked(self, requirements: Iterable[Requirement]) -> Iterator[str]:
-        """Yield a doubt for each requirement that the wheel taken from --find-links does not meet.
-
-        The solver does not see these names, so it cannot choose another release.
-        """
-        for wanted in requirements:
-            taken = [(each, version) for each, version in self.linked if each.name == wanted.name]
-            allowed = SpecifierSet(wanted.specifier, prereleases=True)
-            fitting = any(version in allowed for _, version in taken)
-            extras = {extra for each, _ in taken for extra in each.extras}
-            if taken and not (fitting and extras.issuperset(wanted.extras)):
-                yield f"{wanted} needs more than the wheel that was taken from --find-links"
-
     def add_logins(self, urls: Iterable[str]) -> None:
         """Add the credentials in URLs of indexes, unless they are variables."""
         for url in urls:
@@ -172,7 +157,7 @@ class Needs:
         self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
 
     def __bool__(self) -> bool:
-        return bool(self.locked or self.requests or self.linked or self.problems or self.doubts)
+        return bool(self.locked or self.requests or self.problems or self.doubts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -488,9 +473,11 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     needs.doubts += everything.dynamic
     _add_settings(everything, needs)
     if not everything.no_index:
-        needs.linked = everything.linked
-        given = (each.requirement for each in (*everything.requirements, *everything.constraints))
-        needs.doubts += needs.beyond_linked(each for each in given if target.matches(each.marker))
+        # The tool may prefer a release on an index, and uv fails if one of them does not answer.
+        needs.doubts += (
+            f"{name} is in a folder of --find-links, but the tool asks the indexes for it too"
+            for name in everything.linked
+        )
     for folder in folders:
         if folder not in needs.built:
             _add_build(folder, files, target, needs)

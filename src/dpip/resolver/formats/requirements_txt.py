@@ -104,8 +104,8 @@ class Inputs(msgspec.Struct):
     """Those of the `problems` that a build of the project would solve."""
     not_on_index: list[str] = []
     """A sentence for each requirement that `read_everything` has left out."""
-    linked: list[tuple[Requirement, str]] = []
-    """Requirements for which `read_everything` took a wheel in --find-links, and its version."""
+    linked: list[str] = []
+    """The names for which `read_everything` took a wheel in --find-links."""
 
     # Only projects and scripts have the rest; see `resolver/project/`.
     sources: list[PackageSource] = []
