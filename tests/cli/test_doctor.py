@@ -35,6 +35,7 @@ def test_hostile_project_files_are_reported(capsys: pytest.CaptureFixture[str]) 
         f"-r ../{Path.cwd().name}/requirements.txt\n-c https://a.invalid/c.txt\n"
     )
     assert main(["doctor"]) == 0
+    assert main(["prefetch", "--check"]) == 1
     assert "0 of 1 projects" in capsys.readouterr().out
     os.mkfifo("endless")
     Path("requirements.txt").write_text("-r endless\n")
