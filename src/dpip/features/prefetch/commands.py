@@ -16,7 +16,6 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_home, add_json, add_targets
-from dpip.cli.commands.pip import environment_through_node
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import control
@@ -29,10 +28,8 @@ from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterator, Mapping, Sequence
-    from contextlib import AbstractContextManager
+    from collections.abc import Iterator
 
-    from dpip.client.proxy_report import ProxyReport
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
 
@@ -115,9 +112,9 @@ def _answers(
     tasks: list[InstallTask], fetched: PrefetchResult, trials: dict[int, Trial], loaded: Settings
 ) -> list[OfflineAnswer]:
     answers = readiness.check(tasks, loaded)
-    for answer, reasons in zip(answers, fetched.problems, strict=False):
+    for answer, plan in zip(answers, fetched.plans, strict=False):
         # The reason why a file could not be fetched says more than its absence.
-        answer.missing = answer.missing and (reasons or answer.missing)
+        answer.missing = answer.missing and (plan.problems or answer.missing)
     for number, trial in trials.items():
         answers[number] = readiness.after_trial(answers[number], trial)
     return answers
@@ -169,15 +166,9 @@ def _build(
         if not args.quiet:
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
-        trials[number] = try_install(task, machine.program(task.python), _through_node)
+        trials[number] = try_install(task, machine.program(task.python))
         readiness.remember(task, trials[number], loaded.home)
     return trials
-
-
-def _through_node(
-    command: Sequence[str], variables: Mapping[str, str], report: ProxyReport
-) -> AbstractContextManager[Mapping[str, str] | None]:
-    return environment_through_node(command, "the project is not installed", variables, report)
 
 
 def _shortened(lines: list[str]) -> list[str]:

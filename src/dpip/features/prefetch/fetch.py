@@ -36,15 +36,14 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class PrefetchResult:
-    """What `prefetch` did. `plans`, `problems` and `doubts` have an item for each task."""
+    """What `prefetch` did."""
 
     files: list[CandidateFile] = field(default_factory=list)
     """Those that were downloaded."""
     needed: list[FileRecord] = field(default_factory=list)
     """All files that the projects need, except those that could not be downloaded."""
     plans: list[Plan] = field(default_factory=list)
-    problems: list[list[str]] = field(default_factory=list)
-    doubts: list[list[str]] = field(default_factory=list)
+    """One for each task. Its problems include the files that could not be downloaded."""
 
 
 def prefetch(
@@ -105,6 +104,5 @@ def prefetch(
     result.plans = plans
     for plan in plans:
         lacking = by_filename(plan.files & failed.keys())
-        result.problems.append(plan.problems + [f"{f.filename}: {failed[f]}" for f in lacking])
-        result.doubts.append(plan.doubts)
+        plan.problems += (f"{file.filename}: {failed[file]}" for file in lacking)
     return result

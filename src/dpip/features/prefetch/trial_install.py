@@ -25,6 +25,7 @@ from dpip.base.http.pip_config import environment_python
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
+from dpip.cli.commands.pip import environment_through_node
 from dpip.client.proxy_report import ProxyReport
 from dpip.features.prefetch.project_pythons import ENVIRONMENT
 from dpip.features.prefetch.project_tools import install_commands, working_directory
@@ -32,15 +33,9 @@ from dpip.resolver.inputs import ProjectFolder
 from dpip.resolver.project_files import ProjectFiles, repository_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from dpip.features.prefetch.projects import InstallTask
-
-    ThroughNode = Callable[
-        [Sequence[str], Mapping[str, str], ProxyReport],
-        contextlib.AbstractContextManager[Mapping[str, str] | None],
-    ]
-    """Yields the environment, with more variables, in which a command uses the node."""
 
 MAX_COPY = 2 * 2**30
 """Bytes of a repository that are copied, without the objects of git."""
@@ -61,7 +56,7 @@ class Trial(msgspec.Struct, frozen=True):
     """The names of the archives that it has fetched then."""
 
 
-def try_install(task: InstallTask, python: Path | None, through_node: ThroughNode) -> Trial:
+def try_install(task: InstallTask, python: Path | None) -> Trial:
     """Install a project with and without the network. This runs its code, in a copy."""
     if python is None:
         return Trial(failure=f"Python {task.python} is not installed")
@@ -69,12 +64,12 @@ def try_install(task: InstallTask, python: Path | None, through_node: ThroughNod
     try:
         for command in install_commands(task.project.path, task.needs.extras):
             shown, online = " ".join(command), ProxyReport()
-            if error := _install(task, command, python, through_node, {}, online):
+            if error := _install(task, command, python, {}, online):
                 failure = f"`{shown}` fails even with the network: {error}"
                 continue
             offline = ProxyReport()
             with _without_network() as variables:
-                error = _install(task, command, python, through_node, variables, offline)
+                error = _install(task, command, python, variables, offline)
             # Hosts on this machine are never reached through a proxy, so they have answered again.
             outside = offline.passed_through | offline.unseen
             if not (error or outside):
@@ -105,11 +100,10 @@ def _without_network() -> Iterator[dict[str, str]]:
         }
 
 
-def _install(  # noqa: PLR0917
+def _install(
     task: InstallTask,
     command: Sequence[str],
     python: Path,
-    through_node: ThroughNode,
     variables: Mapping[str, str],
     report: ProxyReport,
 ) -> str:
@@ -127,7 +121,11 @@ def _install(  # noqa: PLR0917
         inner = str(environment.joinpath(*PYTHON))
         own = [program, *(("-m", "pip", "--python", inner) if tool == "pip" else ()), *arguments]
         variables = {**_isolating(environment, work / "cache"), **variables}
-        with contextlib.chdir(folder), through_node(own, variables, report) as environ:
+        otherwise = "the project is not installed"
+        with (
+            contextlib.chdir(folder),
+            environment_through_node(own, otherwise, variables, report) as environ,
+        ):
             if environ is None:
                 raise NotRunning(f"{tool} cannot use the node")
             return _run(with_safe_path(*own) if tool == "pip" else own, folder, environ)

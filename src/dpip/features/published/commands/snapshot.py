@@ -230,9 +230,9 @@ def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[F
         Progress("downloading", unit="B", quiet=quiet) as loading,
     ):
         fetched = prefetch(tasks, config, reading.show, loading.show)
-    if problems := _listed(tasks, fetched.problems):
+    if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
         raise IncompleteSnapshot(f"the snapshot would be incomplete:{problems}")
-    if doubts := _listed(tasks, fetched.doubts):
+    if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
         sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
     return fetched.needed
 
