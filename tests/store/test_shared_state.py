@@ -32,6 +32,7 @@ from dpip.settings import Settings
 from dpip.store import shared_state
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
+from dpip.store.shared_packages import copy_pages
 from dpip.store.state import StateLost
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has guests")
@@ -117,6 +118,19 @@ def test_a_guest_can_block_although_the_home_is_full(keeper: Path) -> None:
         changes.change(guest_of(keeper, "guest"), add_ruling)
     with patch.object(shared_state, "take_in", needing_room(shared_state.take_in)):
         assert has_rulings(keeper)
+
+
+def test_a_guest_copies_the_keepers_pages_and_feeds(keeper: Path) -> None:
+    guest, feed = Home(guest_of(keeper, "guest")), Home(keeper).advisories("key")
+    with Databases(keeper) as databases:
+        databases.catalog.set_mark("of", "the keeper").result()
+    feed.parent.mkdir(exist_ok=True)
+    for content in ("{}", '{"records": 1}'):
+        feed.write_text(content)
+        copy_pages(guest)
+        assert guest.advisories("key").read_text() == content
+    with Databases(guest.root) as databases:
+        assert databases.catalog.get_mark("of") == "the keeper"
 
 
 def test_a_guest_sweeps_the_caches_that_were_set_up_on_the_keeper(keeper: Path) -> None:
