@@ -128,7 +128,6 @@ class Home:
     node_users = _Entry("node.users")
     """A file for each command that is using the node."""
     mirror_lock = _Entry("mirror.lock")
-    import_lock = _Entry("import.lock")
     kubo_lock = _Entry("kubo.lock")
     refresh_lock = _Entry("refresh.lock")
 
@@ -201,7 +200,7 @@ class Home:
 
     def advisories(self, key: str) -> Path:
         """Return the copy of an OSV feed."""
-        return self.guard / f"osv-{key}.sqlite3"
+        return self.guard / f"osv-{key}.json"
 
 
 def _stem(name: str) -> str:

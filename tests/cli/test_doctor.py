@@ -35,6 +35,7 @@ def test_hostile_project_files_are_reported(capsys: pytest.CaptureFixture[str]) 
         f"-r ../{Path.cwd().name}/requirements.txt\n-c https://a.invalid/c.txt\n"
     )
     assert main(["doctor"]) == 0
+    assert main(["prefetch", "--check"]) == 1
     assert "0 of 1 projects" in capsys.readouterr().out
     os.mkfifo("endless")
     Path("requirements.txt").write_text("-r endless\n")
@@ -65,15 +66,3 @@ def test_bypasses_are_found_everywhere(
 def test_a_missing_file_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["doctor", "-r", "gone.txt"]) == 2
     assert "gone.txt" in capsys.readouterr().err
-
-
-def test_projects_that_do_not_install_offline_are_named(
-    capsys: pytest.CaptureFixture[str], tmp_path: Path
-) -> None:
-    for name in ("one", "two"):
-        (tmp_path / name).mkdir()
-        (tmp_path / name / "requirements.txt").write_text("flask\n")
-    assert main(["doctor"]) == 0
-    said = capsys.readouterr().out
-    assert "0 of 2 projects in this folder install offline" in said
-    assert f"{Path('two', 'requirements.txt')}: missing" in said

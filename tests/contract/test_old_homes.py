@@ -91,7 +91,8 @@ REFUSED = [
     "rules dismiss lamp", "team",
     "rules who-has lamp", "rules osv update", "rules route list", "rules route set lamp private",
     "rules route remove torch", "private token add ci2", "private token list",
-    "private token remove ci", "private list", "private log acme-tool", "private import .",
+    "private token remove ci", "private list", "private log acme-tool",
+    "private import http://127.0.0.1:9",
     "private yank x-1.zip", "private unyank x-1.zip", "private delete x-1.zip",
     "mirror init --allow lamp", "mirror sync", "mirror status",
     "index publish", f"index use {NAME}", f"index remove {NAME}", "index refresh", "index list",
@@ -112,7 +113,7 @@ REFUSED = [
 WITHOUT_DATABASES = [
     "status", "node stop", "node logs", "node open", "node restore requirements.txt",
     "config list", "config get name", "invite alice", "leave", "completion bash",
-    "rules osv export osv", "peers add http://127.0.0.1:9", "peers remove x",
+    "peers add http://127.0.0.1:9", "peers remove x",
     "peers forget orn:x.y:z",
 ]  # fmt: skip
 """They read only settings and logs, or ask a running node. So an old node can still be stopped."""

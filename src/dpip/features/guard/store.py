@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.base.system.databases import DatabaseFormat
-from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.rules import Action, Notice, Ruling
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.home import Home, prepare
@@ -24,14 +23,12 @@ from dpip.store.sqlite import handle_sqlite_error, open_database
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
-    from typing import Any
 
     from dpip.store.databases import Databases
     from dpip.store.state import State
 
 _HISTORY = """
 CREATE TABLE IF NOT EXISTS requests (name TEXT PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS requests_by_count ON requests (count);
 CREATE TABLE IF NOT EXISTS downloads (
   key TEXT NOT NULL, client TEXT NOT NULL, since REAL NOT NULL, UNIQUE (key, client)
 );
@@ -55,7 +52,7 @@ class RulingLog:
     def add(self, ruling: Ruling) -> None:
         """Store a ruling durably. The owner's newest one wins, even if the clock was set back."""
         kind = "allow" if ruling.action is Action.ALLOW else "block"
-        # In older homes the third word is True for a peer's ruling about its own private project.
+        # "False" is a part of the topics that homes have stored.
         topic = f"{ruling.issuer.rpartition('+')[2]} {kind} False {ruling.subject.key}"
         with self._state.transaction() as connection:
             query = "SELECT ifnull(max(at), 0) FROM rulings WHERE topic=?"
@@ -74,9 +71,8 @@ class RulingLog:
         return self._rulings("SELECT body FROM rulings WHERE rowid>? ORDER BY rowid", after)
 
     def latest(self) -> list[Ruling]:
-        """Return the latest ruling of each issuer about each subject, except private ones."""
-        query = "SELECT body, max(at) FROM rulings WHERE topic NOT GLOB ? GROUP BY topic"
-        return self._rulings(query, "* block True *")
+        """Return the latest ruling of each issuer about each subject."""
+        return self._rulings("SELECT body, max(at) FROM rulings GROUP BY topic")
 
     def _rulings(self, query: str, *values: Any) -> list[Ruling]:
         rows = self._state.read(query, *values)
@@ -115,13 +111,10 @@ class GuardHistory:
                 (MAX_DOWNLOADS,),
             )
 
-    def most_requested(self, limit: int) -> dict[str, int]:
-        """Return the most requested projects with their counts."""
-        return dict(self._read("SELECT * FROM requests ORDER BY count DESC LIMIT ?", limit))
-
-    def was_requested(self, name: str) -> bool:
-        """Return whether a client has ever asked for a project."""
-        return bool(self._read("SELECT 1 FROM requests WHERE name=?", name))
+    def requested_among(self, names: Iterable[str]) -> set[str]:
+        """Return those of the projects that a client has ever asked for."""
+        query = "SELECT name FROM requests WHERE name IN (SELECT value FROM json_each(?))"
+        return {name for (name,) in self._read(query, msgspec.json.encode(list(names)).decode())}
 
     def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, float]]:
         """Return (file key, client, time) of each client's first download of these files."""
@@ -149,14 +142,8 @@ class GuardHistory:
 
     def alarms(self, since: float) -> list[Notice]:
         """Return the alarms that were raised after a time, newest first."""
-        # A topic starts with the kind. Another release of dpip may have stored other kinds.
-        query = """
-        SELECT body FROM alarms
-        WHERE since>?
-          AND substr(topic, 1, instr(topic, ' ') - 1) IN (SELECT value FROM json_each(?))
-        ORDER BY since DESC LIMIT ?
-        """
-        rows = self._read(query, since, msgspec.json.encode(ALARMS).decode(), MAX_ALARMS)
+        query = "SELECT body FROM alarms WHERE since>? ORDER BY since DESC LIMIT ?"
+        rows = self._read(query, since, MAX_ALARMS)
         return [msgspec.json.decode(body, type=Notice) for (body,) in rows]
 
     def _read(self, query: str, *values: Any) -> list[Any]:
