@@ -139,6 +139,11 @@ def test_lock_file_works_for_a_colleague_who_follows_the_index(tmp_path: Path) -
 
         run(tmp_path / "b", "index", "use", f"{name}@{publisher.url}")
         assert "files of demo, needed come from a followed" in through("b", *uv, "lock").stderr
+        locked = (tmp_path / "uv.lock").read_text()
+        failed = through("b", *uv, "add", "demo>=99")
+        assert failed.returncode == 1
+        assert (tmp_path / "uv.lock").read_text() == locked
+        assert "a lock file" not in failed.stderr
         resolved = through("b", "resolve", "demo", "--format", "pylock")
         assert "the URLs of demo, needed work only with the node" in resolved.stderr
         assert "dpip index use INDEX" in through("c", *uv, "sync", "--frozen").stderr

@@ -153,7 +153,7 @@ def run_through_node(
         # The note about followed indexes is a warning about the lock file, and uv has written none.
         report.followed.clear()
         report.is_locked = code == 0
-    elif _only_installs(command):
+    elif _only_installs(command) or (code != 0 and _locks_only_on_success(command)):
         report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     is_install = not {"install", "sync", "add"}.isdisjoint(command)
@@ -255,6 +255,15 @@ def _only_installs(command: Sequence[str]) -> bool:
     is_pip = _is_pip(command) or package_tool(command) == "pip"
     has_report = any(word.startswith("--report") for word in command)
     return is_pip and not has_report and not {"install", "sync", "download"}.isdisjoint(command)
+
+
+def _locks_only_on_success(command: Sequence[str]) -> bool:
+    """Return whether a command is `uv add` or `uv lock`, which change nothing if they fail.
+
+    `uv sync` and `uv run` are not among them: they may write the lock file, and fail afterwards.
+    """
+    is_uv = Path(command[0]).stem == "uv"
+    return is_uv and "run" not in command and not {"add", "lock"}.isdisjoint(command)
 
 
 def _has_rules(loaded: Settings) -> bool:
