@@ -156,3 +156,19 @@ def test_content_and_cars_are_written_to_pipes(tmp_path: Path) -> None:
     assert dpip("ipfs", "car", "export", cid, "-o", str(tmp_path / "link")).returncode == 0
     assert (tmp_path / "link").is_symlink()
     assert (tmp_path / "all.car").read_bytes().endswith(b"hi")
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="no device that is always full")
+@pytest.mark.parametrize(
+    "command",
+    ["node backup", "ipfs key export self -o", "ipfs car export CID -o", "ipfs get CID -o"],
+)
+def test_cleaning_the_home_is_not_suggested_for_a_full_output(tmp_path: Path, command: str) -> None:
+    (tmp_path / "a.txt").write_text("hi" * 10_000)
+    cid = dpip("ipfs", "add", "-Q", str(tmp_path / "a.txt")).stdout.strip()
+    assert dpip("ipfs", "key", "list").returncode == 0
+    # By its descriptor, so that no fault can replace the device.
+    with Path("/dev/full").open("wb") as full:
+        done = dpip(*command.replace("CID", cid).split(), f"/dev/fd/{full.fileno()}")
+    assert done.returncode == 3
+    assert done.stderr.endswith("hint: free some space on the disk of that file\n")

@@ -98,7 +98,7 @@ class HomeTooOld(DpipError):
 
 
 class DiskFull(DpipError):
-    """The disk of the home directory is full."""
+    """The disk of the home directory, or that of an output file, is full."""
 
     slug = "disk-full"
     exit_code = 3

@@ -77,11 +77,21 @@ def report(path: "Path", text: str) -> None:
     (sys.stderr if is_stdout else sys.stdout).write(f"{text}\n")
 
 
+def raise_if_full(path: "Path", error: "BaseException | None") -> None:
+    """Raise DiskFull if an error says that there is no room for an output file."""
+    if isinstance(error, OSError) and error.errno in _FULL:
+        from dpip.base.errors import DiskFull
+
+        # The usual hint is `dpip store gc`, which frees space in the home only.
+        hint = "free some space on the disk of that file"
+        raise DiskFull(f"cannot write {path}: {error.strerror}", hint=hint) from None
+
+
 class OutputFile:
     """Context manager that opens an output file, and keeps it if the block succeeds.
 
     `private` removes all permissions of other users; `executable` allows everybody to run the file
-    who can read it. Raises OSError.
+    who can read it. Raises OSError, but DiskFull for a lack of space, also in the block.
     """
 
     def __init__(self, path: "Path", *, private: bool = False, executable: bool = False) -> None:
@@ -117,8 +127,12 @@ class OutputFile:
         try:
             if kind is None:
                 self._keep()
+        except OSError as failed:
+            raise_if_full(self._path, failed)
+            raise
         finally:
             self._discard()
+        raise_if_full(self._path, error)
 
     def _replace(self, before: "os.stat_result | None") -> bool:
         """Open a new file beside the old one; False if the old one has to be written itself."""
@@ -133,8 +147,9 @@ class OutputFile:
                 self._resemble(before)
         except BaseException as error:
             self._discard()
+            raise_if_full(self._path, error)
             # The directory is not writable, or the new file cannot get the old owner.
-            if isinstance(error, OSError) and before and error.errno not in _FULL:
+            if isinstance(error, OSError) and before:
                 return False
             raise
         return True
@@ -272,7 +287,6 @@ def _complete(file: "BinaryIO") -> None:
 
 
 def _failure(path: "Path", error: OSError) -> "DpipError":
-    from dpip.base.errors import DiskFull, OutputNotWritable
+    from dpip.base.errors import OutputNotWritable
 
-    kind = DiskFull if error.errno in _FULL else OutputNotWritable
-    return kind(f"cannot write {path}: {error.strerror or error}")
+    return OutputNotWritable(f"cannot write {path}: {error.strerror or error}")

@@ -87,7 +87,11 @@ def get(args: argparse.Namespace) -> int:
             with output.OutputFile(target) as file:
                 file.writelines(unixfs.read(store, cid))
         else:
-            unixfs.write(store, cid, target)
+            try:
+                unixfs.write(store, cid, target)
+            except OSError as error:
+                output.raise_if_full(target, error)
+                raise
     output.report(target, format_value(args, {"path": str(target)}, str(target)))
     return 0
 
