@@ -147,15 +147,11 @@ def test_prefetch_asks_no_index_that_pip_would_not(
     assert [name.split("-")[1] for name in stored()] == ["1.0"] * 3
 
 
-def test_doctor_and_restart_say_that_the_node_has_another_index(company: FixtureIndex) -> None:
+def test_restart_says_that_the_node_has_another_index(company: FixtureIndex) -> None:
     Path("company.conf").write_text(f"[global]\nindex-url = {company.url}\n")
-    pip, claim = {"PIP_CONFIG_FILE": "company.conf"}, "the node uses it as its upstream"
-    assert claim not in dpip("doctor", **pip).stdout, "one that starts by itself would not"
     assert dpip("node", "start").returncode == 0
-    assert "cached as an extra index" in dpip("doctor", **pip).stdout
-    assert "pip has another index here" in dpip("node", "restart", **pip).stderr
-    assert dpip("node", "stop").returncode == dpip("node", "start", **pip).returncode == 0
-    assert claim in dpip("doctor", **pip).stdout
+    restarted = dpip("node", "restart", PIP_CONFIG_FILE="company.conf")
+    assert "pip has another index here" in restarted.stderr
 
 
 def test_the_node_of_the_python_api(company: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> None:

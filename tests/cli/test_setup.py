@@ -239,7 +239,8 @@ def test_the_configuration_of_a_venv_counts_without_activating_it(user: Path) ->
         Path(".venv/pip.conf").write_text(f"[global]\nextra-index-url = {stranger.url}\n")
         assert "has a route" in dpip("install", "acme", DPIP_PORT="0").stderr
         assert stranger.requests == []
-        assert stranger.url in dpip("doctor").stdout
+    Path(".venv/pip.conf").write_text(PIP.format(url=stranger.url))
+    assert stranger.url in dpip("doctor").stdout
 
 
 def test_the_users_own_index_becomes_the_nodes_upstream(user: Path, index: PublicIndex) -> None:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from typing import Any, ClassVar, TextIO
 
 LABELS = {
-    **dict.fromkeys(("error:", "blocked:", "bypass:", "failing:", "incomplete:"), "bold red"),
+    **dict.fromkeys(("error:", "blocked:", "failing:", "incomplete:"), "bold red"),
     **dict.fromkeys(("warning:", "missing:"), "bold yellow"),
     **dict.fromkeys(("hint:", "note:"), "bold cyan"),
 }

@@ -113,7 +113,7 @@ def own_proxy(
     documents = settings_of_uv(own, folder, environ)
     documents |= settings_of_uv(command, folder, environ)
     documents |= settings_in_scripts(command, folder, environ)
-    return next((("uv", path) for path, each in documents.items() if names_proxy(each)), None)
+    return next((("uv", path) for path, each in documents.items() if _names_proxy(each)), None)
 
 
 def fewer_downloads(
@@ -134,7 +134,7 @@ def fewer_downloads(
     return {_UV_DOWNLOADS: str(UV_SYNC_DOWNLOADS)}
 
 
-def names_proxy(document: Mapping[str, object]) -> bool:
+def _names_proxy(document: Mapping[str, object]) -> bool:
     """Return whether a configuration file of uv has a proxy, so that uv ignores the variables."""
     # `no-proxy` only limits the proxies in uv's own settings.
     return any(_is_about_proxy(key) for key in document if key != "no-proxy")

@@ -179,7 +179,6 @@ def test_a_proxy_in_the_file_of_a_tool_is_refused_or_reported(
     assert not [
         each for each, _ in network.requests if STORE in each.origin and "lamp" in each.path
     ]
-    assert f"bypass: {tmp_path / 'uv.toml'}: a proxy" in dpip("doctor").stdout
     done = dpip(*install, DPIP_HOME=str(tmp_path / "dpip-home"), DPIP_PORT="0")
     assert done.returncode == 0, done.stderr
     assert f"dpip: not cached: {reason}" in done.stderr
