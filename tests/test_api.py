@@ -147,16 +147,13 @@ def test_the_examples_run(index: FixtureIndex, capsys: pytest.CaptureFixture[str
     assert "no solution found" in printed
     assert Path("requirements.txt").read_text() == "click==8.0\ncolorama==0.4\nflask==3.0\n"
     assert Path("wheels", FLASK.filename).read_bytes() == FLASK.content
-    assert Path("downloads", FLASK.filename).read_bytes() == FLASK.content
-    assert Home(Path("build-cache")).catalog.is_file()
-    assert read_record(Path("build-cache")) is None
 
 
 @pytest.mark.process
 def test_the_rules_of_the_home_apply(index: FixtureIndex) -> None:
     home = settings.find_home()
     assert main(["block", "click==8.0", "--why", "steals keys"]) == 0
-    with dpip.running_node() as node:
+    with control.using(home, stop_node=True):
         found = dpip.resolve(["click"])
         assert pins(found) == ["click==7.0"]
         assert found.packages[0].url.startswith(index.url.removesuffix("simple/"))
@@ -164,21 +161,18 @@ def test_the_rules_of_the_home_apply(index: FixtureIndex) -> None:
         with pytest.raises(dpip.ResolutionImpossible) as raised:
             dpip.resolve(["click==8.0"])
         assert "steals keys" in raised.value.hint
-        with dpip.running_node() as inner:
-            assert inner == node
-        assert control.health(node.url)
+        assert control.health(control.running(home).url)
     assert read_record(home) is None
 
 
 @pytest.mark.process
 def test_a_node_that_others_use_keeps_running(index: FixtureIndex) -> None:
-    home = settings.find_home()
-    users = Home(home).node_users
+    loaded = settings.load()
+    users = Home(loaded.home).node_users
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other:
-        with dpip.running_node() as node:
+        with control.using(loaded.home, stop_node=True):
+            node = control.ensure_running(loaded)
             (users / f"{other.pid}.pid").write_text(start_time(other.pid) or "")
         assert [path.stem for path in users.glob("*.pid")] == [str(other.pid)]
         other.communicate(b"\n")
-    with dpip.running_node() as again:
-        assert again == node
-    assert control.health(node.url), "it was running before the block"
+    assert control.health(node.url)

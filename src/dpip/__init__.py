@@ -7,13 +7,11 @@ is first used, because every command imports this module. Type checkers read `__
 __version__ = "0.1.0"
 __all__ = [
     "DpipError",
-    "NodeAddress",
     "PinnedPackage",
     "Resolution",
     "ResolutionImpossible",
     "download",
     "resolve",
-    "running_node",
 ]
 
 

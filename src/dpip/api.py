@@ -7,7 +7,6 @@ the home's node, its blocks and its cooldown. They block, and may be called from
 from __future__ import annotations
 
 import os
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
@@ -15,11 +14,8 @@ from typing import TYPE_CHECKING, Literal
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import without_credentials
-from dpip.cache.upstream_index import is_upstream
 from dpip.client import control
-from dpip.client.ipc.admin import Admin
-from dpip.client.ipc.process import read_record
-from dpip.features.resolve.indexes import default_index, readable_node_url
+from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
 from dpip.features.resolve.run_resolver import (
@@ -27,7 +23,6 @@ from dpip.features.resolve.run_resolver import (
     open_resolver,
     reason_of_node,
 )
-from dpip.features.team.status import ensure_current
 from dpip.resolver import Impossible
 from dpip.resolver.inputs import ALL, RESOLUTIONS, parse_date
 from dpip.simple.names import normalize
@@ -96,16 +91,6 @@ class Resolution:
 
     def __repr__(self) -> str:
         return f"<Resolution {' '.join(map(str, self))}>"
-
-
-@dataclass(frozen=True, slots=True)
-class NodeAddress:
-    """Where the node of `running_node` answers."""
-
-    url: str
-    """The base URL, such as "http://127.0.0.1:4747". It shows the web page."""
-    index_url: str
-    """The URL of its package index, for the `--index-url` of pip or uv."""
 
 
 class ResolutionImpossible(DpipError):
@@ -239,34 +224,6 @@ def download(
     ):
         paths = resolver.download(pins, Path(directory), report)
     return {pin.name: path for pin, path in zip(pins, paths, strict=True)}
-
-
-@contextmanager
-def running_node(home: StrPath | None = None) -> Iterator[NodeAddress]:
-    """Have the node of a home running for the length of a `with` block.
-
-    A node that runs already is used, and left running. Otherwise one is started in another process,
-    and stopped afterwards unless another command is using it by then. Unless you have started the
-    node yourself, its upstream is the index that dpip or pip is configured with in this process.
-
-    Args:
-        home: The directory with the node's settings and data; it is created if necessary.
-            Default: `DPIP_HOME`, else the user's data directory.
-
-    Raises:
-        DpipError: The settings are invalid, or the node does not start.
-    """
-    loaded = settings.load(
-        {"home": settings.find_home(None if home is None else Path(home)).absolute()}
-    )
-    with control.using(loaded.home, stop_node=read_record(loaded.home) is None):
-        node = ensure_current(loaded)
-        upstream = Admin(loaded.home, node).get("upstream")
-        if node.variables is not None and not is_upstream(loaded, node.url, upstream):
-            # The caller gives the node's URL to tools in place of pip's index.
-            node = control.restart_with_pips_index(loaded)
-        url = node.url
-        yield NodeAddress(url, f"{readable_node_url(loaded) or url}/simple/")
 
 
 def _texts(items: Iterable[StrPath]) -> list[str]:

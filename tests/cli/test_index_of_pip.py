@@ -17,7 +17,7 @@ from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip import running_node, settings
+from dpip import settings
 from dpip.home import Home
 
 pytestmark = pytest.mark.process
@@ -152,14 +152,6 @@ def test_restart_says_that_the_node_has_another_index(company: FixtureIndex) -> 
     assert dpip("node", "start").returncode == 0
     restarted = dpip("node", "restart", PIP_CONFIG_FILE="company.conf")
     assert "pip has another index here" in restarted.stderr
-
-
-def test_the_node_of_the_python_api(company: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PIP_INDEX_URL", company.url)
-    assert dpip("run", "--", sys.executable, "-c", "").returncode == 0
-    with running_node() as address:
-        assert filenames(address.url, "lamp") == [OURS.filename]
-    assert dpip("status").returncode == 6, "the index of this process does not outlive it"
 
 
 def test_prefetch_finds_the_pages_of_an_index_that_a_tool_has_asked_without_the_login(

@@ -176,7 +176,7 @@ def ensure_running(settings: Settings) -> RunningNode:
             raise _in_use(found, variables)
         if found:
             stop(home)
-        return _start_on_any_port(settings, variables, user_environment(os.environ))
+        return _start_on_any_port(settings, variables)
 
 
 def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
@@ -324,7 +324,6 @@ def _as_user(home: Path) -> Iterator[bool]:
 
 _blocks: Counter[Path] = Counter()
 """The number of open `using` blocks, by home."""
-_to_stop: set[Path] = set()
 _blocks_lock = threading.Lock()
 
 
@@ -333,12 +332,10 @@ def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
     """Limit this process's use of the node to a block, for a process that lives on afterwards.
 
     `ensure_running` registers a user until it ends, and nobody restarts a node that has one. With
-    `stop_node`, the last block stops a node that is not shared, unless others are using it.
+    `stop_node`, the block ends with `stop_if_unused`.
     """
     with _blocks_lock:
         _blocks[home] += 1
-        if stop_node:
-            _to_stop.add(home)
     try:
         yield
     finally:
@@ -347,46 +344,23 @@ def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
             # A process has one file for all its blocks, which threads of the Python API may have
             # open at the same time.
             if not _blocks[home]:
-                _end_use(home)
+                with contextlib.suppress(OSError):
+                    (Home(home).node_users / f"{os.getpid()}.pid").unlink()
+        if stop_node:
+            stop_if_unused(home)
 
 
 def stop_if_unused(home: Path) -> None:
-    """Stop a node that is not shared, unless a command is using it. Raises StopFailed."""
-    with using(home, stop_node=True):
-        pass
+    """Stop a node that is not shared, unless another process is using it. Raises StopFailed."""
+    with using(home), _as_user(home) as has_other_users:
+        found = read_record(home)
+        if found and found.variables is not None and not has_other_users:
+            stop(home)
 
 
-def _end_use(home: Path) -> None:
-    if home in _to_stop:
-        _to_stop.remove(home)
-        with _as_user(home) as has_other_users:
-            found = read_record(home)
-            if found and found.variables is not None and not has_other_users:
-                stop(home)
-    with contextlib.suppress(OSError):
-        (Home(home).node_users / f"{os.getpid()}.pid").unlink()
-
-
-def restart_with_pips_index(settings: Settings) -> RunningNode:
-    """Replace a node that has started by itself by one with all variables of this process.
-
-    It is stopped at the end of the `using` block around this call. Raises NodeInUse and
-    SettingsDiffer.
-    """
-    if serves_others(settings.home):
-        raise SettingsDiffer("the node is shared, and pip's index would change it for everybody")
-    with using(settings.home, stop_node=True), _as_user(settings.home) as has_other_users:
-        if has_other_users:
-            raise NodeInUse("another command is using the node with another index than pip's")
-        stop(settings.home)
-        return _start_on_any_port(settings, _inherited(os.environ), os.environ)
-
-
-def _start_on_any_port(
-    settings: Settings, variables: dict[str, str], environ: Mapping[str, str]
-) -> RunningNode:
+def _start_on_any_port(settings: Settings, variables: dict[str, str]) -> RunningNode:
     # The node copies the digests into its record, which marks it as not shared.
-    environ = {**environ, STARTED_WITH: json.dumps(variables)}
+    environ = {**user_environment(os.environ), STARTED_WITH: json.dumps(variables)}
     try:
         return start(settings, environ=environ)
     except PortTaken:

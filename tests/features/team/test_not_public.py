@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -21,7 +20,6 @@ from dpip.features.peers.access import PeerAccess
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published.commands import snapshot
 from dpip.features.published.kubo import _PublicContent
-from dpip.features.resolve import indexes
 from dpip.settings import Settings
 from dpip.simple.page import Freshness, PageRequest
 
@@ -94,16 +92,6 @@ async def test_a_member_does_not_share_what_its_team_keeps_for_readers(office: O
     assert await alice.download(GOOD) == (200, GOOD.content)
     assert office.index.count("/packages/") == 1
     assert alice.node.index.is_restricted()
-
-
-@pytest.mark.parametrize(("host", "has_token"), [("127.0.0.1", False), ("192.0.2.7", True)])
-def test_resolve_is_a_reader_wherever_its_node_listens(
-    tmp_path: Path, host: str, has_token: bool
-) -> None:
-    record = SimpleNamespace(url=f"http://{host}:4747")
-    with patch.object(indexes, "read_record", return_value=record):
-        url = indexes.readable_node_url(Settings(home=tmp_path, host=host))
-    assert ("__token__:" in str(url)) == has_token
 
 
 def test_a_snapshot_of_what_needed_a_login_comes_with_a_warning(

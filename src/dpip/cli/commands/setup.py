@@ -22,6 +22,7 @@ from dpip import settings
 from dpip.base import output
 from dpip.base.config_lines import is_changed, restore
 from dpip.base.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
+from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.pip_config import pip_index, public_index
 from dpip.base.http.public_hosts import PublicHosts
@@ -33,7 +34,7 @@ from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
 from dpip.client import control, service, setup, shell_files, team_login, uv_caches
 from dpip.client.control import SETUP_HINT
-from dpip.client.ipc.owner import Owner, readable_url, with_token
+from dpip.client.ipc.owner import Owner, with_token
 from dpip.client.ipc.process import read_record
 from dpip.client.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
 from dpip.client.setup import FILE_STOPS, UvWay, read, write
@@ -283,11 +284,11 @@ def _url(config: Settings, scope: str) -> str:
     url = config._replace(host=host).url
     if scope == "global":
         return url
-    if Credentials().find(url):
-        # Tools would send the login that netrc has for this host, and the node would refuse it.
+    # Without a token, tools would send the login that netrc has for this host, and be refused.
+    if Credentials().find(url) or not is_reader_address(config.private_readers, host):
         prepare(config.home)  # The key of the token is kept there.
         return with_token(url, Owner(config.home).reader_token())
-    return readable_url(config, url, Owner.reader_token)
+    return url
 
 
 def require_port(config: Settings) -> None:

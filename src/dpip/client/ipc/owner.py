@@ -21,9 +21,7 @@ import hmac
 import os
 import time
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
-from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.node_proof import OWNER_PREFIX
 from dpip.base.system.files import create, rename_new, sync
 from dpip.home import Home
@@ -31,8 +29,6 @@ from dpip.home import Home
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
-
-    from dpip.settings import Settings
 
 
 LINK_TIME = 60.0
@@ -141,13 +137,6 @@ def _read_or_make(path: Path) -> bytes:
             temporary.unlink(missing_ok=True)
         return made
     raise FileExistsError(f"cannot read {path}")
-
-
-def readable_url(settings: Settings, url: str, token: Callable[[Owner], str]) -> str:
-    """Return the URL of the home's node, with one of the owner's tokens if reading requires one."""
-    if is_reader_address(settings.private_readers, urlsplit(url).hostname or ""):
-        return url
-    return with_token(url, token(Owner(settings.home)))
 
 
 def with_token(url: str, secret: str) -> str:

@@ -29,7 +29,6 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.urls import index_root, local_path, without_credentials
 from dpip.cache.upstream_index import upstream_of
-from dpip.client.ipc.owner import Owner, readable_url
 from dpip.client.ipc.process import read_record
 from dpip.client.target_environment import target_python
 from dpip.features.guard.in_force import is_guarded
@@ -236,17 +235,6 @@ def _withholds_files(loaded: Settings) -> bool:
         or is_guarded(loaded)
         or Home(loaded.home).mirror_config.is_file()
     )
-
-
-def readable_node_url(loaded: Settings) -> str | None:
-    """Return the URL of the running node, with a token if reading requires one."""
-    record = read_record(loaded.home)
-    if record is None:
-        return None
-    # A node that listens on one address of the network sees that as its client's, too.
-    if loaded.private_readers == settings.THIS_MACHINE and "//127.0.0.1:" in record.url:
-        return record.url
-    return readable_url(loaded, record.url, Owner.token)
 
 
 def watched_files() -> list[str]:
