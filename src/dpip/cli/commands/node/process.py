@@ -5,25 +5,24 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-import time
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from dpip import settings
 from dpip.base import output
-from dpip.base.errors import AlreadyRunning, NotRunning
+from dpip.base.errors import AlreadyRunning, NotRunning, UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
-from dpip.client import control, node_log
+from dpip.client import control
 from dpip.client.ipc.admin import Admin, NodeUnreachable
 from dpip.client.ipc.process import is_locked, read_record
+from dpip.home import Home
 
-POLL_INTERVAL = 0.2
 _FLAGS = ("home", "host", "port", "index_url", "offline", "name", "first_contact")
 
 
@@ -41,7 +40,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     logs.add_argument(
         "-n", "--lines", type=int, default=50, metavar="N", help="Number of lines (default: 50)"
     )
-    logs.add_argument("-f", "--follow", action="store_true", help="Print new lines until Ctrl-C")
     for command in (run, start):
         _add_settings(command)
     backup = commands.add_parser(
@@ -63,7 +61,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     if args.action == "logs":
-        return _logs(settings.find_home(), args.lines, follow=args.follow)
+        return _logs(settings.find_home(), args.lines)
     if args.action == "stop":  # also if the settings are invalid
         return _stop(settings.find_home(), args.json)
     flags = settings_in(args)
@@ -90,16 +88,21 @@ def settings_in(args: argparse.Namespace) -> dict[str, Any]:
     return flags
 
 
-def _logs(home: Path, count: int, *, follow: bool) -> int:
-    log = node_log.LogReader(home)
-    lines = log.last_lines(count)
-    sys.stdout.writelines(lines)
-    if not (lines or follow):
-        print_summary(f"Nothing is logged in {log.path}")
-    while follow:
-        sys.stdout.flush()
-        time.sleep(POLL_INTERVAL)
-        sys.stdout.writelines(log.new_lines())
+def _logs(home: Path, count: int) -> int:
+    log = Home(home).log
+    lines: list[bytes] = []
+    # The node rotates its log, so the current file may have only a few lines.
+    for path in (log.with_name(f"{log.name}.1"), log):
+        try:
+            lines += path.read_bytes().splitlines()
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            raise UsageError(f"cannot read {path}: {error.strerror or error}") from None
+    last = lines[-count:] if count > 0 else []
+    sys.stdout.writelines(f"{line.decode('utf-8', 'replace')}\n" for line in last)
+    if not lines:
+        print_summary(f"Nothing is logged in {log}")
     return 0
 
 

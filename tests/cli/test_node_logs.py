@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from dpip.cli.main import main
-from dpip.client.node_log import LogReader
 
 
 def append(path: Path, text: str) -> None:
@@ -28,18 +27,3 @@ def test_the_last_lines_reach_into_the_rotated_file(
     assert logs() == "one\ntwo\nthree\nfour\n"
     assert logs("-n", "3") == "two\nthree\nfour\n"
     assert logs("-n", "0") == ""
-
-
-def test_following_loses_no_line_and_repeats_none(tmp_path: Path) -> None:
-    log, reader = tmp_path / "node.log", LogReader(tmp_path)
-    assert reader.new_lines() == []
-    append(log, "one\ntw")
-    assert reader.new_lines() == ["one\n"]
-    append(log, "o\n")
-    log.rename(tmp_path / "node.log.1")
-    assert reader.new_lines() == []
-    append(log, "three\n")
-    assert reader.new_lines() == ["two\n", "three\n"]
-    log.write_text("new\n")
-    assert reader.new_lines() == ["new\n"]
-    assert reader.new_lines() == []
