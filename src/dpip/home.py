@@ -120,8 +120,6 @@ class Home:
     tools = _Entry("tools")
     """The certificates of the proxies of commands."""
     gitignore = _Entry(".gitignore")
-    lan_hint = _SharedEntry("lan-hint")
-    """Exists once the user has been told of the setting `lan`."""
 
     log = _Entry("node.log")
     node_record = _Entry("node.json")

@@ -156,26 +156,7 @@ def run_through_node(
     elif _only_installs(command) or (code != 0 and _locks_only_on_success(command)):
         report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
-    is_install = not {"install", "sync", "add"}.isdisjoint(command)
-    if code == 0 and environ and is_install:
-        mention_lan()
     return code
-
-
-def mention_lan() -> None:
-    """Mention the setting `lan` once, on a terminal, unless the user has chosen already."""
-    from dpip import settings
-
-    if not sys.stderr.isatty():
-        return
-    with contextlib.suppress(OSError, DpipError):
-        loaded = settings.load()
-        if not loaded.cluster and settings.origins(loaded.home)["lan"] == "default":
-            # This fails if the file exists, so only the first command gets to print the line.
-            Home(loaded.home).lan_hint.touch(0o600, exist_ok=False)
-            sys.stderr.write(
-                "dpip: to share downloads on your local network, run `dpip config set lan on`\n"
-            )
 
 
 def _check_bypasses(

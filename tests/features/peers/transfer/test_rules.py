@@ -5,14 +5,12 @@ from __future__ import annotations
 import base64
 import hashlib
 import ipaddress
-import sys
 from pathlib import Path
 
 import pytest
 
 from dpip.base.errors import UsageError
 from dpip.cache.files.traffic import MissReason, Traffic
-from dpip.cli.commands.pip import mention_lan
 from dpip.features.peers.discovery.addresses import PeerAddresses
 from dpip.features.peers.peer import Peer, PeerLocation
 from dpip.features.peers.transfer.rules import ancestors, ranked_before
@@ -125,19 +123,6 @@ def test_a_file_that_was_fetched_ahead_is_no_saving_after_a_restart() -> None:
 )
 def test_invalid_statistics_count_as_zero(text: str) -> None:
     assert Traffic.decode(text).encode() == Traffic().encode()
-
-
-def test_lan_is_mentioned_once_on_a_terminal(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
-    mention_lan()
-    assert not capsys.readouterr().err
-    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-    mention_lan()
-    mention_lan()
-    (line,) = capsys.readouterr().err.splitlines()
-    assert "dpip config set lan on" in line
 
 
 def test_a_file_from_the_node_of_a_team_counts_as_one_from_a_peer() -> None:
