@@ -83,19 +83,6 @@ def test_a_stored_file_that_the_disk_has_damaged(environ: dict[str, str]) -> Non
     assert dpip(*download, **environ).returncode == 0
 
 
-@pytest.mark.full
-def test_a_project_that_is_only_on_another_index(environ: dict[str, str]) -> None:
-    with FixtureIndex() as company:
-        company.add("acme", wheel("acme", "1.0"))
-        url = company.url.replace("http://", "http://me:secret@")
-        Path("pyproject.toml").write_text(f"[[tool.uv.index]]\nname = 'acme'\nurl = '{url}'\n")
-        [line] = reasons(environ, "download", "acme")
-        assert line.endswith(f": `dpip rules route set acme {company.url}`")
-        assert reasons(environ, "download", "nowhere") == []
-        assert dpip(*line.partition("`dpip ")[2].strip("`").split()).returncode == 0
-        assert dpip("download", "acme", **environ).returncode == 0
-
-
 def test_a_project_that_a_peer_has_who_is_not_trusted(
     environ: dict[str, str], index: FixtureIndex, tmp_path: Path
 ) -> None:
@@ -133,7 +120,7 @@ def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
 
 def test_a_failed_search_for_the_reason_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(control, "running", Mock(side_effect=UsageError("invalid arguments")))
-    assert failure_reason((), 0.0) == ""
+    assert failure_reason(0.0) == ""
 
 
 def test_without_the_node(environ: dict[str, str], index: FixtureIndex) -> None:

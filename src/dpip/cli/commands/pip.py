@@ -148,7 +148,7 @@ def run_through_node(
     if code != 0 and code not in _STOPPED and environ:
         from dpip.client.failure import failure_reason
 
-        reason = failure_reason(command, began)
+        reason = failure_reason(began)
     if "--locked" in command or "--frozen" in command:
         # The note about followed indexes is a warning about the lock file, and uv has written none.
         report.followed.clear()
