@@ -119,7 +119,7 @@ def test_hard_links_show_the_new_content(tmp_path: Path) -> None:
     assert names(tmp_path) == ["one", "two"]
 
 
-def test_a_fifo_and_a_socket_are_written_to(tmp_path: Path) -> None:
+def test_a_fifo_is_written_to_and_a_socket_is_refused(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "fifo")
     got: list[bytes] = []
     reader = threading.Thread(target=lambda: got.append((tmp_path / "fifo").read_bytes()))
@@ -128,12 +128,9 @@ def test_a_fifo_and_a_socket_are_written_to(tmp_path: Path) -> None:
     reader.join()
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "socket"))
-        server.listen()
-        output.write(tmp_path / "socket", BODY)
-        connection, _ = server.accept()
-        with connection, connection.makefile("rb") as stream:
-            got.append(stream.read())
-    assert got == [BODY, BODY]
+        with pytest.raises(OutputNotWritable, match="it is a socket"):
+            output.write(tmp_path / "socket", BODY)
+    assert got == [BODY]
     assert stat.S_ISFIFO((tmp_path / "fifo").stat().st_mode)
     assert stat.S_ISSOCK((tmp_path / "socket").stat().st_mode)
     assert names(tmp_path) == ["fifo", "socket"]

@@ -1,7 +1,7 @@
 """Output files: atomic writes to paths that the user gave.
 
 A regular file is replaced atomically and keeps its mode and owner; after a failure or Ctrl-C it has
-its old content, without temporary files. Symbolic links are followed. Devices, pipes, sockets and
+its old content, without temporary files. Symbolic links are followed. Devices, pipes and
 open descriptors such as `/dev/stdout` are written to, never replaced.
 
 Imports only modules that are loaded anyway, because repeated commands must be fast.
@@ -109,8 +109,6 @@ class OutputFile:
         if descriptor is not None:
             # Opening a redirected file by name would overwrite it from the beginning.
             self._file = os.fdopen(os.dup(descriptor), "wb")
-        elif before is not None and stat.S_ISSOCK(before.st_mode):
-            self._file = _connected(self._place)
         elif not self._is_regular or not self._replace(before):
             self._file = _existing(self._place)
             if self._is_regular:
@@ -245,6 +243,8 @@ def _examine(place: str, descriptor: int | None) -> os.stat_result | None:
             raise NotADirectoryError(errno.ENOENT, f"there is no directory {place}") from None
     if found is not None and stat.S_ISDIR(found.st_mode):
         raise IsADirectoryError(errno.EISDIR, "it is a directory")
+    if found is not None and stat.S_ISSOCK(found.st_mode):
+        raise OSError(errno.ENXIO, "it is a socket")
     if not os.access(place, os.W_OK, effective_ids=os.access in os.supports_effective_ids):
         reason = f"no permission to create files in {place}" if found is None else "no permission"
         raise PermissionError(errno.EACCES, reason)
@@ -270,14 +270,6 @@ def _existing(place: str) -> "BinaryIO":
     """Open an existing file without truncating it, which happens when it is complete."""
     flags = os.O_CREAT | os.O_TRUNC
     return open(place, "wb", opener=lambda name, given: os.open(name, given & ~flags))
-
-
-def _connected(place: str) -> "BinaryIO":
-    import socket
-
-    with socket.socket(socket.AddressFamily["AF_UNIX"]) as connection:
-        connection.connect(place)
-        return connection.makefile("wb")
 
 
 def _complete(file: "BinaryIO") -> None:
