@@ -61,7 +61,7 @@ def test_a_deleted_archive_needs_a_pin_and_the_error_says_so(world: World) -> No
     world.network.hosts[COMPANY] = lambda _: Response(404)
     began = time.time()
     assert get(world, TAG).status == 404
-    assert f"`dpip store pin {FORGED_HASH}`" in failure_reason(["pip"], began)
+    assert f"`dpip store pin {FORGED_HASH}`" in failure_reason(began)
     assert dpip("store", "pin", FORGED_HASH).returncode == 0
     assert get(world, TAG) == (200, FORGED.content)
     assert dpip("block", f"sha256:{FORGED_HASH}", "--why", "steals").returncode == 0

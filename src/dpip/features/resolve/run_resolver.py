@@ -93,7 +93,7 @@ def open_resolver(
             if given.node is not None:
                 from dpip.client.failure import failure_reason  # noqa: PLC0415 - rarely needed
 
-                error.hint = failure_reason((), began) or error.hint
+                error.hint = failure_reason(began) or error.hint
             raise
         for line in proxy.warnings(offline=config.offline) if proxy else ():
             options.warn(line)
