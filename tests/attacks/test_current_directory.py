@@ -63,7 +63,7 @@ def mark(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.timeout(300)
 def test_commands_that_only_look_start_no_program_of_the_repository(mark: Path) -> None:
     setup = "setup --no-service"
-    commands = ["doctor", f"{setup} --project", setup, "setup --undo", "resolve demo", "prefetch"]
+    commands = ["doctor", setup, "setup --undo", "resolve demo", "prefetch"]
     commands += ["prefetch --check", "status", "rules who-has demo"]
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"))

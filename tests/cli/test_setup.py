@@ -187,26 +187,6 @@ def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     assert pip("download", "demo").returncode == 0
 
 
-@pytest.mark.full
-def test_a_project_is_set_up_without_a_change_that_git_sees(user: Path) -> None:
-    run("git", "init", "-q")
-    venv.create(".venv", with_pip=True)
-    before = run("git", "status", "--porcelain").stdout
-    assert "run `dpip setup --project --uv file`" in dpip("setup", "--project").stdout
-    assert not Path("uv.toml").exists()
-    done = dpip("setup", "--project", "--uv", "file")
-    assert done.returncode == 0, done.stderr
-    assert "pip.conf" in done.stdout
-    assert "uv.toml" in done.stdout
-    assert run("git", "status", "--porcelain").stdout == before
-    assert run("uv", "pip", "install", "demo").returncode == 0
-    assert dpip("setup", "--undo", "--project").returncode == 0
-    assert not Path("uv.toml").exists()
-    assert not Path(".venv/pip.conf").exists()
-    Path("uv.toml").write_text("offline = false\n")
-    assert "has settings for uv" in dpip("setup", "--project", "--uv", "file").stdout
-
-
 def test_plain_uv_gets_a_listed_index_from_the_node(user: Path) -> None:
     lamp = wheel("lamp", "1.0")
     with FixtureIndex() as second:
@@ -221,12 +201,6 @@ def test_plain_uv_gets_a_listed_index_from_the_node(user: Path) -> None:
             done = in_new_shell(*install, "--target", str(user / target))
             assert done.returncode == 0, done.stderr
         assert second.count(f"/packages/{lamp.filename}") == 2  # the wheel and its metadata
-
-
-def test_a_link_in_a_project_is_not_followed(user: Path) -> None:
-    Path("uv.toml").symlink_to(user / "outside")
-    assert "uv.toml is a symbolic link" in dpip("setup", "--project", "--uv", "file").stdout
-    assert not (user / "outside").exists()
 
 
 def test_the_configuration_of_a_venv_counts_without_activating_it(user: Path) -> None:
@@ -261,14 +235,6 @@ def test_an_index_that_a_variable_names_becomes_the_upstream(user: Path) -> None
     done = dpip("setup", "--dry-run", PIP_CONFIG_FILE=str(user / "company.conf"))
     assert f"index:   {url}" in done.stdout, done.stderr
     assert "not set up: pip: with PIP_CONFIG_FILE" in done.stdout
-
-
-def test_the_index_of_a_project_is_not_replaced_by_another_one(user: Path) -> None:
-    environment = user / "project" / ".venv"
-    assert run(sys.executable, "-m", "venv", "--without-pip", str(environment)).returncode == 0
-    (next(environment.glob("lib/*/site-packages")) / "pip").mkdir()
-    (environment / "pip.conf").write_text("[global]\nindex-url = https://repo.invalid/simple/\n")
-    assert "names another index than the node's" in dpip("setup", "--project", "--dry-run").stdout
 
 
 @pytest.mark.full
@@ -418,15 +384,18 @@ def test_the_key_that_stops_an_older_uv_needs_consent(user: Path) -> None:
 def test_a_person_is_asked_where_only_the_key_can_serve(
     user: Path, typed: str, is_written: bool
 ) -> None:
+    # As on Windows, no shell has a startup file.
+    code = "from dpip.client import shell_files as s; s.startup_files = lambda *_: []; "
+    code += "from dpip.cli.main import entry; entry()"
     keyboard, terminal = os.openpty()
     with os.fdopen(keyboard, "r+b", 0) as person, os.fdopen(terminal, "r+b", 0) as tty:
         person.write(f"{typed}\n".encode())
-        subprocess.run([*DPIP, "setup", "--project"], stdin=tty, stderr=tty, check=True)
+        subprocess.run([sys.executable, "-c", code, "setup"], stdin=tty, stderr=tty, check=True)
         shown = b""
         while b"[y/N]" not in shown:
             shown += person.read(4096)
     assert b"0.13.13" in shown
-    assert Path("uv.toml").exists() is is_written
+    assert (user / ".config" / "uv" / "uv.toml").exists() is is_written
 
 
 def test_doctor_fails_if_pip_names_a_node_that_does_not_run(user: Path) -> None:

@@ -61,7 +61,7 @@ def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> Pla
         return None
     reason = (
         f"{program.name} stops at the key proxy-index in uv.toml: update it to {FIRST_UV_TEXT} or"
-        " later, or run `dpip setup --uv variables`; for a project, `dpip setup --undo --project`"
+        " later, or run `dpip setup --uv variables`"
     )
     return PlainTool("uv", uses_node=False, reason=reason)
 

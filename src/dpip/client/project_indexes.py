@@ -183,13 +183,6 @@ def project_indexes(folder: Path) -> Iterator[NamedIndex]:
         is_member = is_member or bool(found) or os.path.isfile(parent / "pyproject.toml")  # noqa: PTH113
 
 
-def uv_file(scope: str, folder: Path, environ: Mapping[str, str]) -> Path:
-    """Return the configuration file of uv for a scope."""
-    if scope == "project":
-        return folder / "uv.toml"
-    return uv_configuration(environ, for_all_users=scope != "user")
-
-
 def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[str, Any]]:
     """Return the configuration files of uv for a folder, those first that have priority."""
     if named := environ.get("UV_CONFIG_FILE"):
@@ -201,7 +194,7 @@ def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[st
         if any(found.values()):
             break
     for scope in ("user", "global"):
-        path = uv_file(scope, folder, environ)
+        path = uv_configuration(scope, environ)
         found[path] = read_toml(path)
     return found
 

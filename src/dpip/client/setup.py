@@ -9,9 +9,9 @@ reach only what a shell starts. The keys in `uv.toml` reach every uv, and stop e
 The functions here decide, and `cli/commands/setup.py` writes. A tool that cannot be set up safely
 is left as it is, with a reason for the user: it still works, and uses the node with `dpip run`.
 
-Two things need care throughout. The files of a project may have come with a repository, so nothing
-in it is run, and none of its links is followed. And `dpip setup` may have run before, so a file is
-judged by what the user has written, which `restore` returns.
+Two things need care throughout. The current folder may have come with a repository, so nothing in
+it is run. And `dpip setup` may have run before, so a file is judged by what the user has written,
+which `restore` returns.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.system.places import PIP_FILE, environment_program, poetry_folder
+from dpip.base.system.places import PIP_FILE, environment_program, poetry_folder, uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.client import shell_files
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
@@ -62,20 +62,13 @@ from dpip.client.plain_tools import (
     proxy_problem,
     proxy_variable,
 )
-from dpip.client.project_indexes import PROXIED_INDEX, read_toml, rows, table, uv_documents, uv_file
+from dpip.client.project_indexes import PROXIED_INDEX, read_toml, rows, uv_documents
 from dpip.client.target_environment import is_ours
 from dpip.settings import PUBLIC_HOSTS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-_PROJECT_KEYS = frozenset(
-    {"build-backend", "build-constraint-dependencies", "conflicts", "constraint-dependencies"}
-    | {"default-groups", "dependency-groups", "dev-dependencies", "environments", "managed"}
-    | {"exclude-dependencies", "override-dependencies", "package", "required-environments"}
-    | {"sources", "workspace"}
-)
-"""Keys below `tool.uv` that describe a project. uv ignores all others beside a `uv.toml`."""
 FILE_STOPS = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
 """What the user agrees to with `UvWay.FILE`."""
 _NAME_IN_VARIABLES = "dpip"
@@ -99,24 +92,17 @@ class ConfigChange:
 
 
 def changes(
-    scope: str,
-    folder: Path,
-    environ: Mapping[str, str],
-    url: str,
-    upstream: str,
-    *,
-    indexes: Mapping[str, str],
-    uv_way: UvWay,
+    scope: str, environ: Mapping[str, str], url: str, *, indexes: Mapping[str, str], uv_way: UvWay
 ) -> Iterator[ConfigChange]:
-    """Yield what has to change for a user, the project in `folder`, or all users ("global").
+    """Yield what has to change for this user ("user"), or for all users ("global").
 
     `url` is that of the node, and `indexes` are as for `uv_values`. Raises UsageError if tools
     would send the node's requests to a proxy.
     """
     if problem := proxy_problem(environ, url):
         raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
-    found = [_for_pip(scope, folder, environ, url, upstream)]
-    found += _for_uv(scope, folder, environ, url, indexes, way=uv_way)
+    found = [_for_pip(scope, environ, url)]
+    found += _for_uv(scope, environ, url, indexes, way=uv_way)
     if scope == "user":
         # poetry is set up in the configuration of the user, so only for that scope.
         found += _for_poetry(environ, url)
@@ -124,42 +110,26 @@ def changes(
         # Such as /dev/null or a folder, which can be neither edited nor restored.
         if each.path is not None and each.path.exists() and not each.path.is_file():
             yield ConfigChange(each.tool, reason=f"{each.path} is not a regular file")
-        elif scope == "project" and each.path is not None and each.path.is_symlink():
-            # It may have come with the repository, and lead anywhere.
-            yield ConfigChange(each.tool, reason=f"{each.path} is a symbolic link")
         else:
             yield each
 
 
-def _for_pip(
-    scope: str, folder: Path, environ: Mapping[str, str], url: str, upstream: str
-) -> ConfigChange:
-    if scope == "project":
-        # pip reads no file of a project, but it does read one in its virtual environment.
-        environment = project_environment(folder, environ)
-        if environment is None:
-            return ConfigChange("pip", reason="there is no .venv with pip here")
-        path = environment / PIP_FILE
-    else:
-        files = pip_files(environment_python(environ), environ)
-        if scope not in files:
-            # The file that it names may be shared with others, who cannot reach this node.
-            reason = "with PIP_CONFIG_FILE, it ignores your own file; use `dpip install`"
-            return ConfigChange("pip", reason=reason)
-        # pip has several files for a scope, of which the last takes precedence.
-        environment, path = None, files[scope][-1]
+def _for_pip(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
+    python = environment_python(environ)
+    files = pip_files(python, environ)
+    if scope not in files:
+        # The file that it names may be shared with others, who cannot reach this node.
+        reason = "with PIP_CONFIG_FILE, it ignores your own file; use `dpip install`"
+        return ConfigChange("pip", reason=reason)
+    # pip has several files for a scope, of which the last takes precedence.
+    path = files[scope][-1]
     before, parser = restore(read(path)), configparser.RawConfigParser()
     try:
         parser.read_string(before)
     except configparser.Error as error:
         return ConfigChange("pip", reason=f"{path} is invalid: {str(error).splitlines()[0]}")
-    replaced = parser.get("global", "index-url", fallback=upstream)
-    if scope == "project" and index_root(replaced) != index_root(upstream):
-        # The node serves all projects, so it does not take its upstream from this one.
-        reason = f"{path} names another index than the node's; use `dpip install`"
-        return ConfigChange("pip", reason=reason)
     # `changes` has checked the variables, but pip may also have a proxy in its configuration.
-    if problem := proxy_problem(environ, url, pip_settings(environment, environ)):
+    if problem := proxy_problem(environ, url, ask_pip(python, environ)):
         return ConfigChange("pip", reason=problem)
     values = {"index-url": f"{url}/simple/"}
     if url.startswith("http:"):
@@ -175,7 +145,7 @@ def _for_pip(
 def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
     """Return the environment of a project, if it has pip: `.venv`, else the active one."""
     own = folder / ".venv"
-    # dpip writes into the environment, so it does not take a `.venv` of another user.
+    # Another user may have planted a `.venv`, as in /tmp.
     candidates = [str(own)] if is_ours(own) else []
     if active := environ.get("VIRTUAL_ENV"):
         candidates.append(active)
@@ -213,35 +183,20 @@ def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSet
     return PipSettings(values)
 
 
-def current_uv_way(scope: str, folder: Path, environ: Mapping[str, str]) -> UvWay:
+def current_uv_way(scope: str, environ: Mapping[str, str]) -> UvWay:
     """Return `FILE` if the user has agreed to it for this scope before, else `VARIABLES`."""
-    text = read(uv_file(scope, folder, environ))
+    text = read(uv_configuration(scope, environ))
     has_key = "\nproxy-index = " in text and "proxy-index" not in restore(text)
     return UvWay.FILE if has_key else UvWay.VARIABLES
 
 
 def _for_uv(
-    scope: str,
-    folder: Path,
-    environ: Mapping[str, str],
-    url: str,
-    indexes: Mapping[str, str],
-    *,
-    way: UvWay,
+    scope: str, environ: Mapping[str, str], url: str, indexes: Mapping[str, str], *, way: UvWay
 ) -> Iterator[ConfigChange]:
-    if reason := _against_uv_way(scope, folder, environ, way):
+    if reason := _against_uv_way(scope, environ, way):
         yield ConfigChange("uv", reason=reason)
         return
-    path = uv_file(scope, folder, environ)
-    if scope == "project":
-        settings = table(read_toml(folder / "pyproject.toml"), "tool", "uv").keys() - _PROJECT_KEYS
-        has_own_file = path.exists() and restore(read(path))
-        # A new uv.toml would make uv ignore the settings in pyproject.toml. And one that the
-        # project has already is probably committed, so it must not name a node of this machine.
-        if settings or has_own_file:
-            reason = "this project has settings for uv; use `dpip setup --user` or `dpip run -- uv`"
-            yield ConfigChange("uv", reason=reason)
-            return
+    path = uv_configuration(scope, environ)
     values = uv_values(url, scope, indexes)
     # The variables need `index`, which an older uv can read.
     text = add(read(path), "", values if way is UvWay.FILE else {"index": values["index"]})
@@ -252,19 +207,15 @@ def _for_uv(
         yield ConfigChange("uv", reason=f"{path} names indexes itself; use `dpip run -- uv`")
         return
     yield ConfigChange("uv", path, text)
-    if scope == "project":
-        # The file names a node of this machine, so it must not be committed.
-        yield from _ignored_by_git(path)
-    else:
-        yield from _for_shells(scope, environ, uv_variables(url, indexes), way)
+    yield from _for_shells(scope, environ, uv_variables(url, indexes), way)
 
 
-def _against_uv_way(scope: str, folder: Path, environ: Mapping[str, str], way: UvWay) -> str:
+def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
     """Return why uv cannot be set up in a way, and what to do instead; "" if it can."""
     # All uvs read the same file, and an old one stops at a key that it does not know ("unknown
     # field"). So one such uv is enough to leave the file alone, even with the user's consent.
     needed = FIRST_UV if way is UvWay.FILE else FIRST_UV_WITH_INDEXES
-    for uv in (*uv_programs(environ), *project_uvs(folder)):
+    for uv in (*uv_programs(environ), *project_uvs(Path.cwd())):
         if uv.is_older_than(needed):
             has_choice = way is UvWay.FILE and shell_files.startup_files(scope, environ)
             return (
@@ -404,20 +355,6 @@ def project_uvs(folder: Path) -> list[UvProgram]:
 def _version_in(text: str) -> tuple[int, ...] | None:
     found = re.search(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", text)
     return tuple(map(int, found.groups())) if found else None
-
-
-def _ignored_by_git(path: Path) -> Iterator[ConfigChange]:
-    """Yield the change by which git ignores a file in this clone only."""
-    if (git := find_program("git")) is None:
-        return
-    # Unlike .gitignore, info/exclude is not committed. Only git knows where it is: in a worktree,
-    # `.git` is no folder. Its patterns start at the top of the clone, hence the prefix.
-    command = [git, "-C", str(path.parent), "rev-parse", "--show-prefix", "--git-path"]
-    done = subprocess.run([*command, "info/exclude"], capture_output=True, check=False)
-    if done.returncode == 0:
-        prefix, place, *_ = os.fsdecode(done.stdout).split("\n")
-        exclude = Path(os.path.normpath(path.parent / place))
-        yield ConfigChange("git", exclude, add_line(read(exclude), f"/{prefix}{path.name}"))
 
 
 def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:

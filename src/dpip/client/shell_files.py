@@ -21,7 +21,7 @@ SCRIPT_NAME = "dpip.sh"
 
 def script_path(scope: str, environ: Mapping[str, str]) -> Path:
     """Return where the script is for a user, or for all users ("global")."""
-    return uv_configuration(environ, for_all_users=scope == "global").with_name(SCRIPT_NAME)
+    return uv_configuration(scope, environ).with_name(SCRIPT_NAME)
 
 
 def script_lines(variables: Mapping[str, str]) -> list[str]:
@@ -31,9 +31,6 @@ def script_lines(variables: Mapping[str, str]) -> list[str]:
 
 def startup_files(scope: str, environ: Mapping[str, str]) -> list[Path]:
     """Return the startup files that can get the line; none where variables cannot serve a scope."""
-    if scope == "project":
-        # A variable holds in all folders.
-        return []
     found = shell_startup_files(environ, for_all_users=scope == "global")
     # Some programs that manage these files make them read-only.
     return [path for path in found if not path.exists() or os.access(path, os.W_OK)]

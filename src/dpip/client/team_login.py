@@ -15,12 +15,12 @@ from __future__ import annotations
 import json
 import tomllib
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.config_lines import add_more, append, restore
+from dpip.base.system.places import uv_configuration
 from dpip.client.ipc.owner import with_token
-from dpip.client.project_indexes import PROXIED_INDEX, uv_file
+from dpip.client.project_indexes import PROXIED_INDEX
 from dpip.client.setup import ConfigChange, read
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ def with_logins(
 ) -> list[ConfigChange]:
     """Return the changes for a user's account, with the logins for its team."""
     changes = [_for_poetry(each, team) if each.tool == "poetry" else each for each in planned]
-    path = uv_file("user", Path(), environ)
+    path = uv_configuration("user", environ)
     for_uv = next((each for each in changes if each.path == path), None)
     if for_uv is None:
         if path.exists() and not path.is_file():

@@ -55,9 +55,9 @@ def pip_configuration(environ: Mapping[str, str]) -> list[Path]:
     return [*(folder / "pip" / PIP_FILE for folder in folders), *others]
 
 
-def uv_configuration(environ: Mapping[str, str], *, for_all_users: bool) -> Path:
-    """Return the configuration file of uv for this user, or for all users."""
-    if not for_all_users:
+def uv_configuration(scope: str, environ: Mapping[str, str]) -> Path:
+    """Return the configuration file of uv for this user ("user"), or for all users ("global")."""
+    if scope == "user":
         return (_roaming if _IS_WINDOWS else _configuration)(environ) / "uv" / "uv.toml"
     shared = [*_shared_configuration(environ), Path("/etc")]
     folders = [_program_data(environ)] if _IS_WINDOWS else shared

@@ -55,7 +55,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     scopes = parser.add_mutually_exclusive_group()
     for name, text in (
         ("user", "Set up your user account (default)"),
-        ("project", "Set up the project in this folder only: its .venv, and uv"),
         ("global", "Set up all users of this machine or container image"),
     ):
         scopes.add_argument(f"--{name}", dest="scope", action="store_const", const=name, help=text)
@@ -126,11 +125,7 @@ def set_up(
     team = Invitation.parse(config.team) if config.team and scope == "user" else None
     if team is not None:
         indexes = {**indexes, **team_login.proxied_index(team)}
-    planned = list(
-        setup.changes(
-            scope, Path.cwd(), os.environ, node, own["index_url"], indexes=indexes, uv_way=uv_way
-        )
-    )
+    planned = list(setup.changes(scope, os.environ, node, indexes=indexes, uv_way=uv_way))
     if team is not None:
         planned = team_login.with_logins(planned, team, os.environ)
     files = {each.path: each for each in planned if each.path}
@@ -177,7 +172,7 @@ def set_up(
 
 def _default_uv_way(scope: str, *, may_ask: bool) -> UvWay:
     """Return the way that the user has agreed to. Where only the file can serve, ask a person."""
-    way = setup.current_uv_way(scope, Path.cwd(), os.environ)
+    way = setup.current_uv_way(scope, os.environ)
     if way is UvWay.FILE or shell_files.startup_files(scope, os.environ):
         return way
     if not (

@@ -22,13 +22,13 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.invitation import Invitation
+from dpip.base.system.places import uv_configuration
 from dpip.base.units import format_days
 from dpip.cache.upstream_index import upstream_of
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import control
-from dpip.client.project_indexes import uv_file
 from dpip.client.setup import current_uv_way, read, write
 from dpip.features.guard.guarantees import gap_lines
 from dpip.features.guard.rules import Action, short_line
@@ -150,7 +150,7 @@ def _join(args: argparse.Namespace) -> Result:
         done = setup.set_up(settings.load(), record, as_service=False)
         # How the node is started has not changed.
         lines += setup.describe({k: v for k, v in done.items() if k != "service"}, dry_run=False)
-    if done and invitation.token in read(uv_file("user", Path(), os.environ)):
+    if done and invitation.token in read(uv_configuration("user", os.environ)):
         lines.append(
             "The settings of uv, and of poetry if it is set up, now have the token of the"
             " invitation: do not share those files."
@@ -233,7 +233,7 @@ def _summary(rules: TeamRules) -> str:
 
 def _remove_logins(record: setup.SetupRecord) -> list[str]:
     """Set up the user's tools anew, without the team; returns what the user has to know."""
-    way = current_uv_way("user", Path(), os.environ)
+    way = current_uv_way("user", os.environ)
     # A file that has nothing but the login would not be written again.
     for name, scope in record.files.items():
         if scope == "user" and Path(name).is_file():
