@@ -173,7 +173,7 @@ def ensure_running(settings: Settings) -> RunningNode:
             raise _in_use(found, variables)
         if found:
             stop(home)
-        return _start_on_any_port(settings, variables)
+        return _start_on_any_port(settings, variables, user_environment(os.environ))
 
 
 def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
@@ -355,9 +355,28 @@ def stop_if_unused(home: Path) -> None:
             stop(home)
 
 
-def _start_on_any_port(settings: Settings, variables: dict[str, str]) -> RunningNode:
+@contextlib.contextmanager
+def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
+    """Replace a node that has started by itself by one with all variables of this process.
+
+    It is stopped at the end of the block. Raises NodeInUse and SettingsDiffer.
+    """
+    if serves_others(settings.home):
+        raise SettingsDiffer("the node is shared, and pip's index would change it for everybody")
+    with using(settings.home, stop_node=True):
+        with _as_user(settings.home) as has_other_users:
+            if has_other_users:
+                raise NodeInUse("another command is using the node with another index than pip's")
+            stop(settings.home)
+            node = _start_on_any_port(settings, _inherited(os.environ), os.environ)
+        yield node
+
+
+def _start_on_any_port(
+    settings: Settings, variables: dict[str, str], environ: Mapping[str, str]
+) -> RunningNode:
     # The node copies the digests into its record, which marks it as not shared.
-    environ = {**user_environment(os.environ), STARTED_WITH: json.dumps(variables)}
+    environ = {**environ, STARTED_WITH: json.dumps(variables)}
     try:
         return start(settings, environ=environ)
     except PortTaken:

@@ -49,8 +49,10 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
                     hint="run `dpip node stop`, and sync again",
                 )
             # A node that has started by itself ignores variables such as PIP_INDEX_URL.
-            node = control.restart_with_pips_index(settings)
-        yield Admin(home, node)
+            with control.node_with_pips_index(settings) as node:
+                yield Admin(home, node)
+        else:
+            yield Admin(home, node)
 
 
 def _has_same_index(settings: Settings, node: RunningNode, upstream: dict[str, Any]) -> bool:
