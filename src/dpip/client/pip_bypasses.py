@@ -22,7 +22,14 @@ from itertools import groupby, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.base.http.pip_config import configuration, environment_python, option_names, settings_on
+from dpip.base.http.pip_config import (
+    configuration,
+    environment_python,
+    in_file,
+    option_names,
+    option_of,
+    settings_on,
+)
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program
 from dpip.base.system.programs import find_program
 from dpip.client.command_files import option_values, read_files
@@ -234,7 +241,7 @@ def _in_settings(
         # Variables override files: PIP_NO_PROXY_ENV=0 turns off what pip.conf has turned on.
         for variable, value in environ.items():
             if variable.startswith("PIP_") and value and variable not in _HANDLED:
-                found[_name(variable.removeprefix("PIP_"))] = value, variable
+                found[option_of(variable.removeprefix("PIP_"))] = value, variable
     return [PipOption(name, shown) for name, (value, shown) in found.items() if _is_on(name, value)]
 
 
@@ -243,20 +250,10 @@ def _has_proxy(environ: Mapping[str, str]) -> bool:
 
 
 def _in_file(path: Path) -> Iterator[tuple[str, str]]:
-    import configparser  # noqa: PLC0415 - rarely needed
-
-    file = configparser.RawConfigParser()
     # pip reports invalid files itself.
-    with suppress(ValueError, configparser.Error):
-        file.read(path)
-    for section in file.sections():
-        settings = ((_name(key), value) for key, value in file.items(section))
-        yield from ((name, value) for name, value in settings if value and _is_on(name, value))
-
-
-def _name(key: str) -> str:
-    """Return the option that a key stands for; pip takes `NO_PROXY_ENV` for `no-proxy-env`."""
-    return key.lower().replace("_", "-").removeprefix("--")
+    with suppress(ValueError):
+        for section in in_file(path).values():
+            yield from ((key, text) for key, text in section.items() if text and _is_on(key, text))
 
 
 def _is_on(name: str, value: str) -> bool:

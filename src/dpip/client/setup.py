@@ -16,7 +16,6 @@ which `restore` returns.
 
 from __future__ import annotations
 
-import configparser
 import enum
 import hashlib
 import json
@@ -24,7 +23,6 @@ import os
 import re
 import subprocess
 import tomllib
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -34,16 +32,15 @@ from dpip.base import output
 from dpip.base.config_lines import add, add_line, add_more, is_changed, restore
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import (
-    PipSettings,
-    ask_pip,
-    environment_python,
+    in_file,
     pip_files,
     pip_of,
+    pip_settings,
     public_index,
 )
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.system.places import PIP_FILE, environment_program, poetry_folder, uv_configuration
+from dpip.base.system.places import environment_program, poetry_folder, uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.client import shell_files
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
@@ -115,30 +112,28 @@ def changes(
 
 
 def _for_pip(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
-    python = environment_python(environ)
-    files = pip_files(python, environ)
+    files = pip_files(environ)
     if scope not in files:
         # The file that it names may be shared with others, who cannot reach this node.
         reason = "with PIP_CONFIG_FILE, it ignores your own file; use `dpip install`"
         return ConfigChange("pip", reason=reason)
     # pip has several files for a scope, of which the last takes precedence.
     path = files[scope][-1]
-    before, parser = restore(read(path)), configparser.RawConfigParser()
     try:
-        parser.read_string(before)
-    except configparser.Error as error:
-        return ConfigChange("pip", reason=f"{path} is invalid: {str(error).splitlines()[0]}")
+        before = in_file(path, before_setup=True).get("global", {})
+    except ValueError as error:
+        return ConfigChange("pip", reason=f"{path} is invalid: {error}")
     # `changes` has checked the variables, but pip may also have a proxy in its configuration.
-    if problem := proxy_problem(environ, url, ask_pip(python, environ)):
+    if problem := proxy_problem(environ, url, pip_settings(environ)):
         return ConfigChange("pip", reason=problem)
     values = {"index-url": f"{url}/simple/"}
     if url.startswith("http:"):
         # Otherwise pip refuses other machines, and caches nothing.
-        trusted = parser.get("global", "trusted-host", fallback="").split()
+        trusted = before.get("trusted-host", "").split()
         values["trusted-host"] = " ".join(dict.fromkeys([*trusted, urlsplit(url).hostname or ""]))
     # `pip lock` writes down the links of its index, and reads the section [lock]. The index there
     # has upstream's links, so that the lock file works on other machines.
-    text = add_more(add(before, "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
+    text = add_more(add(read(path), "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
     return ConfigChange("pip", path, text)
 
 
@@ -154,33 +149,6 @@ def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None
         if python.exists() and pip_of(python):
             return Path(found)
     return None
-
-
-def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSettings:
-    """Return the settings of an environment's pip; with None, those of the user's pip.
-
-    The environment may have come with a repository. So it is not started, and no pip gets to see
-    its configuration, which can name a Python to run.
-    """
-    found = ask_pip(environment_python(environ), environ)
-    named = environ.get("PIP_CONFIG_FILE")
-    # With PIP_CONFIG_FILE=/dev/null, pip reads no file at all.
-    if environment is None or named == os.devnull:
-        return found
-    values = {section: dict(each) for section, each in found.values.items()}
-    paths = [environment / PIP_FILE]
-    if named:
-        # `found` has this file already, but it also takes precedence over that of the environment.
-        paths.append(Path(named))
-    for path in paths:
-        parser = configparser.RawConfigParser()
-        with suppress(OSError, configparser.Error):
-            parser.read_string(read(path))
-        for section in parser.sections():
-            for key, value in parser.items(section):
-                # pip also accepts `index_url` and `--index-url` for `index-url`.
-                values.setdefault(section, {})[key.replace("_", "-").removeprefix("--")] = value
-    return PipSettings(values)
 
 
 def current_uv_way(scope: str, environ: Mapping[str, str]) -> UvWay:
@@ -392,7 +360,7 @@ def has_mirror_plugin(program: Path) -> bool:
 
 def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
     """Yield for each installed tool whether it uses a node in a folder without dpip."""
-    pip = pip_settings(project_environment(folder, environ), environ)
+    pip = pip_settings(environ, environment=project_environment(folder, environ))
     for found in (plain_pip(pip, node_url), *_other_tools(folder, environ, node_url)):
         problem = proxy_problem(environ, node_url, pip if found.tool == "pip" else None)
         # A tool that is set up still misses the node if it sends its requests to a proxy, to which

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 
@@ -11,10 +12,10 @@ from dpip.base.http import pip_config
 from dpip.base.http.pip_config import (
     PipMissing,
     PipSettings,
-    ask_pip,
     environment_python,
     extra_index_urls,
     pip_indexes,
+    pip_settings,
 )
 
 pytestmark = pytest.mark.process
@@ -36,10 +37,43 @@ def test_settings_of_pip_by_section(tmp_path: Path) -> None:
         "[global]\nindex-url = http://a.invalid/simple\n[install]\nfind-links =\n  /one\n  /two\n",
         PIP_EXTRA_INDEX_URL="http://user:secret@b.invalid/",
     )
-    settings = ask_pip(PYTHON, environ)
+    settings = pip_settings(environ)
     assert settings.values["global"]["index-url"] == "http://a.invalid/simple"
     assert settings.values["install"]["find-links"].split() == ["/one", "/two"]
     assert settings.values[":env:"]["extra-index-url"] == "http://user:secret@b.invalid/"
+
+
+@pytest.mark.parametrize("names_file", [True, False])
+def test_files_have_the_priority_that_pip_gives_them(tmp_path: Path, names_file: bool) -> None:
+    """Newer pips list the values of all files, in the order of their paths."""
+    texts = {
+        "z": "[global]\nindex-url = http://all.invalid/\ncert = /all.pem\n",
+        "y": "[global]\nIndex_URL = http://user.invalid/\n[install]\n--cert = /user.pem\n",
+    }
+    for name, text in texts.items():
+        (tmp_path / name / "pip").mkdir(parents=True)
+        (tmp_path / name / "pip" / "pip.conf").write_text(text)
+    environ = with_config(tmp_path, "[global]\nindex-url = http://named.invalid/\n")
+    environ |= {"XDG_CONFIG_DIRS": str(tmp_path / "z"), "XDG_CONFIG_HOME": str(tmp_path / "y")}
+    for name in ("PIP_INDEX_URL", "PIP_CERT", *([] if names_file else ["PIP_CONFIG_FILE"])):
+        environ.pop(name, None)
+    code = "from pip._internal.commands import create_command as create; "
+    code += "options, _ = create('install').parse_args([]); print(options.index_url, options.cert)"
+    of_pip = subprocess.check_output([PYTHON, "-c", code], env=environ, text=True).split()
+    settings = pip_settings(environ)
+    assert [settings.get("index-url"), settings.get("cert")] == of_pip
+
+
+def test_a_password_does_not_make_each_question_start_pip(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_CACHE_DIR", str(tmp_path / "cache"))
+    environ = with_config(tmp_path, "[global]\nindex-url = http://me:s3cret@a.invalid/\n")
+    first = pip_settings(environ)
+    monkeypatch.delattr(pip_config, "run_pip")
+    assert pip_settings(environ) == first
+    (kept,) = (tmp_path / "cache" / pip_config.FOLDER).iterdir()
+    assert "s3cret" not in kept.read_text()
 
 
 def test_priority_of_pips_settings() -> None:

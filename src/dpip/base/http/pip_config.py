@@ -1,13 +1,13 @@
-"""The configuration of the user's pip, read through its command line.
+"""The configuration of the user's pip.
 
-pip has no stable Python API, so its command line is used; only its default index is read from a
-module. dpip itself contains no index URL.
+pip has no stable Python API, so its command line is asked which files it reads; only its default
+index is read from a module. dpip itself contains no index URL.
 
-Three things make this more than a call of `pip config list`:
+Three things make this more than reading those files:
 
-1. Starting pip takes half a second, and most commands need its configuration. So variables are read
-   here, pip is started only if one of its files mentions the option (`settings_on`), and its output
-   is cached (`cached_output`).
+1. Starting pip takes half a second, and most commands need its configuration. So pip is asked only
+   if one of its possible files mentions the option (`settings_on`), and its answer is cached
+   (`cached_output`).
 2. pip may be configured to use the node, by `dpip setup` or by hand. A node that followed that
    would ask itself, so `pip_index` finds the index that pip had before.
 3. A node outlives the command that starts it, and serves other shells. `user_environment` separates
@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.cache_directory import default_directory, replace, state
-from dpip.base.config_lines import is_changed, restore
+from dpip.base.config_lines import restore
 from dpip.base.errors import DpipError
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
 from dpip.base.http.urls import index_root, origin
@@ -46,7 +46,9 @@ _PUBLIC = (
     "from pip._internal.models.index import PyPI; print(PyPI.simple_url, PyPI.file_storage_domain)"
 )
 _SECTIONS = (":env:", "install", "download", "global")
-"""By priority. Under ":env:", `pip config list` shows the variables."""
+"""By priority. As in `pip config list`, the variables are under ":env:"."""
+_KINDS = ("global", "user", "site", "env")
+"""The kinds of pip's files. Each overrides those before it; "env" is PIP_CONFIG_FILE."""
 _CONNECTION = {
     "proxy": "PIP_PROXY",
     "cert": "PIP_CERT",
@@ -78,7 +80,7 @@ class PipMissing(DpipError):
 
 
 class PipSettings(NamedTuple):
-    """pip's settings by section, as `pip config list` prints them; the order is pip's."""
+    """pip's settings by section."""
 
     values: Mapping[str, Mapping[str, str]] = {}
 
@@ -128,16 +130,62 @@ def has_pip(python: Path) -> bool:
     return subprocess.run(with_safe_path(python, "-c", code), check=False).returncode == 0
 
 
-def ask_pip(python: Path, environ: Mapping[str, str] | None = None) -> PipSettings:
-    """Return the settings in `pip config list`."""
-    values: dict[str, dict[str, str]] = {}
-    for line in _pip(python, "config", "list", environ=environ).splitlines():
-        # For example: global.index-url='https://index.example/simple/'
-        name, equals, text = line.partition("=")
-        section, dot, key = name.rpartition(".")
-        if equals and dot:
-            values.setdefault(section, {})[key] = _literal(text)
+def pip_settings(
+    environ: Mapping[str, str], *, before_setup: bool = False, environment: Path | None = None
+) -> PipSettings:
+    """Return the settings in pip's files and variables. Raises PipMissing.
+
+    `pip config list` would not do: newer pips print the values of all files, sorted by their path.
+
+    With `environment`, that is for the pip in there. It may have come with a repository, so it is
+    not started, and no pip gets to see its configuration, which can name a Python to run.
+    """
+    files = pip_files(environ)
+    if environment is not None:
+        files["site"] = [environment / PIP_FILE]
+    if environ.get("PIP_CONFIG_FILE") == os.devnull:
+        # This is how pip is told to read no file at all.
+        files = {}
+    values = {":env:": in_variables(environ)}
+    for path in (path for kind in _KINDS for path in files.get(kind, ()) if path.is_file()):
+        # pip reports invalid files itself.
+        with contextlib.suppress(ValueError):
+            for section, found in in_file(path, before_setup=before_setup).items():
+                values.setdefault(section, {}).update(found)
     return PipSettings(values)
+
+
+def in_file(path: Path, *, before_setup: bool = False) -> dict[str, dict[str, str]]:
+    """Return the settings in one of pip's files by section. Raises ValueError if it is invalid.
+
+    `before_setup` takes back the changes of `dpip setup`.
+    """
+    try:
+        text = path.read_text()
+    except OSError:
+        return {}  # as for pip
+    import configparser  # noqa: PLC0415 - most of the files do not exist
+
+    parser = configparser.RawConfigParser()
+    try:
+        parser.read_string(restore(text) if before_setup else text)
+    except configparser.Error as error:
+        raise ValueError(str(error).splitlines()[0]) from None
+    return {
+        section: {option_of(key): value for key, value in parser.items(section)}
+        for section in parser.sections()
+    }
+
+
+def in_variables(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings in the variables that begin with `PIP_`."""
+    own = (name for name in environ if name.startswith("PIP_"))
+    return {option_of(name.removeprefix("PIP_")): environ[name] for name in own}
+
+
+def option_of(key: str) -> str:
+    """Return the option that a key stands for; pip takes `NO_PROXY_ENV` for `no-proxy-env`."""
+    return key.lower().replace("_", "-").removeprefix("--")
 
 
 def option_names(python: Path, environ: Mapping[str, str]) -> list[str]:
@@ -147,8 +195,7 @@ def option_names(python: Path, environ: Mapping[str, str]) -> list[str]:
     """
 
     def ask() -> str:
-        # Wide, so that no option is broken at a hyphen.
-        text = _run([python, "-m", "pip", "install", "--help"], {**environ, "COLUMNS": "400"})
+        text = run_pip(python, "install", "--help", environ=environ)
         return " ".join(re.findall(r"--([a-z][a-z0-9-]*)", text))
 
     return cached_output(python, ["option names"], environ, ask).split()
@@ -199,7 +246,7 @@ def pip_index(own_url: str, environ: Mapping[str, str], *, undo_setup: bool = Fa
     environ = {name: value for name, value in environ.items() if name != "PIP_INDEX_URL"}
     found = settings_on(["index-url"], environ).get("index-url")
     if found and (undo_setup or is_on_node(found, own_url)):
-        found = _before_setup(found, environ)
+        found = pip_settings(environ, before_setup=True).get("index-url")
     if found is None or is_on_node(found, own_url):
         # If the user has written the node's URL by hand, nothing says what was there before.
         return None
@@ -219,35 +266,7 @@ def is_on_node(url: str, node_url: str) -> bool:
     return port == own_port and (host == own_host or are_both_local)
 
 
-def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:
-    """Return the index that `dpip setup` has replaced by a URL; that URL if the user wrote it."""
-    python = environment_python(environ)
-    paths = [path for kind in pip_files(python, environ).values() for path in kind]
-    # The last file has priority.
-    texts = [_text(path) for path in reversed(paths)]
-
-    def is_from_setup(text: str) -> bool:
-        # `restore` undoes the setup. A URL that is still there afterwards is the user's own.
-        return is_changed(text) and url in text and url not in restore(text)
-
-    if not any(map(is_from_setup, texts)):
-        return url
-    # pip reads only the files on the disk, so their restored text is parsed here. The earlier
-    # index may be in another file than the node's URL: in that of the system, for example.
-    import configparser  # noqa: PLC0415 - rarely needed
-
-    for text in texts:
-        parser = configparser.RawConfigParser()
-        with contextlib.suppress(configparser.Error):
-            parser.read_string(restore(text))
-        # pip accepts both spellings.
-        for key in ("index-url", "index_url"):
-            if before := parser.get("global", key, fallback=""):
-                return before
-    return None
-
-
-def pip_files(python: Path, environ: Mapping[str, str]) -> dict[str, list[Path]]:
+def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:
     """Return the configuration files that pip looks for, by kind; pip edits the last of each.
 
     `pip config debug` prints kinds, their files, and the values in those, each further indented:
@@ -256,17 +275,24 @@ def pip_files(python: Path, environ: Mapping[str, str]) -> dict[str, list[Path]]
           /etc/pip.conf, exists: True
             global.timeout: 60
     """
-    found: dict[str, list[Path]] = {}
-    kind = ""
-    for line in _pip(python, "config", "debug", environ=environ).splitlines():
-        if not line.startswith(" "):
-            kind = line.rstrip(":")
-            continue
-        is_value = line.startswith("   ")
-        path = line.rpartition(", exists: ")[0].strip()
-        if path and not is_value:
-            found.setdefault(kind, []).append(Path(path))
-    return found
+    python = environment_python(environ)
+
+    def ask() -> str:
+        # Only the paths are kept, because values may be passwords.
+        found: dict[str, list[str]] = {}
+        kind = ""
+        for line in run_pip(python, "config", "debug", environ=environ).splitlines():
+            if not line.startswith(" "):
+                kind = line.rstrip(":")
+                continue
+            is_value = line.startswith("   ")
+            path = line.rpartition(", exists: ")[0].strip()
+            if path and not is_value:
+                found.setdefault(kind, []).append(path)
+        return json.dumps(found)
+
+    files = json.loads(cached_output(python, ["files"], environ, ask))
+    return {kind: [*map(Path, paths)] for kind, paths in files.items()}
 
 
 def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...]:
@@ -310,7 +336,7 @@ def _absolute(path: str) -> str:
 def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettings:
     """Return pip's settings if one of its files may name one of these options, else none.
 
-    Only then is pip started. Variables (`PIP_…`) win over files. The result may lack them, so the
+    Only then is pip asked. Variables (`PIP_…`) win over files. The result may lack them, so the
     caller has to read them itself.
     """
     if environ.get("PIP_CONFIG_FILE") == os.devnull:
@@ -324,7 +350,7 @@ def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettin
             # A search of the text is enough: a false hit, say in a comment, only costs time.
             text = _text(path).lower().replace("_", "-")
             if any(option in text for option in undecided):
-                return ask_pip(python, environ)
+                return pip_settings(environ)
     return PipSettings()
 
 
@@ -342,19 +368,11 @@ def _text(path: Path) -> str:
         return ""
 
 
-def run_pip(python: Path, *arguments: str) -> str:
+def run_pip(python: Path, *arguments: str, environ: Mapping[str, str] = os.environ) -> str:
     """Return the output of a pip command. Raises PipMissing, also if the command fails."""
-    return _pip(python, *arguments)
-
-
-def _pip(python: Path, *arguments: str, environ: Mapping[str, str] | None = None) -> str:
-    """Return the output of a pip command, from the cache if possible."""
-    variables = {**(os.environ if environ is None else environ), "COLUMNS": "400"}
     command = [python, "-m", "pip", "--disable-pip-version-check", *arguments]
-    if "inspect" in arguments:
-        # The output of `pip inspect` changes with each install, which the cache would not notice.
-        return _run(command, variables)
-    return cached_output(python, arguments, variables, lambda: _run(command, variables))
+    # Wide, so that no option in a help text is broken at a hyphen.
+    return _run(command, {**environ, "COLUMNS": "400"})
 
 
 def _run(command: Sequence[object], variables: Mapping[str, str]) -> str:
@@ -372,15 +390,6 @@ def _run(command: Sequence[object], variables: Mapping[str, str]) -> str:
     if done.returncode != 0:
         raise PipMissing(f"{shown} failed: {done.stderr.strip()[-300:]}")
     return done.stdout
-
-
-def _literal(text: str) -> str:
-    import ast  # noqa: PLC0415 - rarely needed
-
-    try:
-        return str(ast.literal_eval(text))
-    except (ValueError, SyntaxError):
-        return text
 
 
 # Cache of pip's output, because starting pip takes half a second.

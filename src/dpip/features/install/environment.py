@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import configparser
 import json
 import os
 import re
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.http.pip_config import pip_of
+from dpip.base.http.pip_config import in_file, in_variables, pip_of
 from dpip.base.safe_path import with_safe_path
 from dpip.client.target_environment import named_python
 from dpip.features.install.options import LeftToPip
@@ -130,20 +129,10 @@ def read_settings(command: str, pip: PipFacts, environ: Mapping[str, str]) -> li
     paths = [] if named == os.devnull else [*pip.global_files, *user_files, pip.site_file, named]
     sections: dict[str, dict[str, str]] = {"global": {}, command: {}}
     for path in paths:
-        file = configparser.RawConfigParser()
         try:
-            file.read(path)
-        except (ValueError, configparser.Error):
+            found = in_file(Path(path))
+        except ValueError:
             raise LeftToPip(f"dpip cannot read {path}") from None
-        for name in filter(file.has_section, sections):
-            sections[name].update((_option_name(key), value) for key, value in file.items(name))
-    variables = {
-        _option_name(name.removeprefix("PIP_")): value
-        for name, value in environ.items()
-        if name.startswith("PIP_")
-    }
-    return [*sections.values(), variables]
-
-
-def _option_name(key: str) -> str:
-    return key.lower().replace("_", "-").removeprefix("--")
+        for name, values in sections.items():
+            values.update(found.get(name, {}))
+    return [*sections.values(), in_variables(environ)]
