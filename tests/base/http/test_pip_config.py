@@ -96,6 +96,11 @@ def test_upstream_is_pips_index(tmp_path: Path) -> None:
     assert pip_indexes(OWN, environ).index_url == "http://b.invalid/simple"
 
 
+def test_the_index_of_a_quiet_pip_is_found(tmp_path: Path) -> None:
+    config = "[global]\nquiet = 1\nindex-url = http://a.invalid/simple\n"
+    assert pip_indexes(OWN, with_config(tmp_path, config)).index_url == "http://a.invalid/simple"
+
+
 def test_the_node_is_not_its_own_upstream(tmp_path: Path) -> None:
     config = "[global]\nindex-url = http://a.invalid/simple\n"
     environ = with_config(tmp_path, config, PIP_INDEX_URL=f"{OWN}/simple/")

@@ -371,8 +371,9 @@ def _text(path: Path) -> str:
 def run_pip(python: Path, *arguments: str, environ: Mapping[str, str] = os.environ) -> str:
     """Return the output of a pip command. Raises PipMissing, also if the command fails."""
     command = [python, "-m", "pip", "--disable-pip-version-check", *arguments]
-    # Wide, so that no option in a help text is broken at a hyphen.
-    return _run(command, {**environ, "COLUMNS": "400"})
+    # Wide, so that no option in a help text is broken at a hyphen. With `quiet` in its settings,
+    # pip would print nothing at all.
+    return _run(command, {**environ, "COLUMNS": "400", "PIP_QUIET": "0"})
 
 
 def _run(command: Sequence[object], variables: Mapping[str, str]) -> str:
