@@ -30,6 +30,18 @@ def test_invalid_file_is_a_usage_error(line: str, tmp_path: Path) -> None:
         settings.load({}, {"DPIP_HOME": str(tmp_path)})
 
 
+@pytest.mark.parametrize(
+    "line",
+    ["port = true", "port = 1.0", "port = [1]", "offline = 1", "name = 5", "name = ['a']",
+     "name = 2026-01-01", "allowed_hosts = [1]", "allowed_hosts = {a = 'b'}", "log_level = 1",
+     "page_max_age = true", "upstream_timeout = 1e6", "tls_files = ['a', 'b', 'c']"],
+)  # fmt: skip
+def test_a_value_of_another_type_is_refused(line: str, tmp_path: Path) -> None:
+    (tmp_path / "config.toml").write_text(line)
+    with pytest.raises(UsageError, match=" is not "):
+        settings.saved(tmp_path)
+
+
 def test_the_url_brackets_ipv6() -> None:
     assert settings.Settings(home=Path(), host="::1", port=1).url == "http://[::1]:1"
 

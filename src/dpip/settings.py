@@ -149,36 +149,33 @@ class _Kind(NamedTuple):
 
     description: str
     parse: Callable[[str], object]
-    bounds: dict[str, Any]
-    """Arguments of `msgspec.Meta`."""
+    lowest: float = 0
+    highest: float = float("inf")
+    """For a list, this limits the number of its items."""
 
 
-def _kind(description: str, parse: Callable[[str], object], **bounds: Any) -> _Kind:
-    return _Kind(description, parse, bounds)
-
-
-Directory = Annotated[Path, _kind("a path", Path)]
-Text = Annotated[str, _kind("text", str)]
-Flag = Annotated[bool, _kind("on or off", _parse_flag)]
-OptionalFlag = Annotated[bool | None, _kind("on or off", _parse_flag)]
-TextList = Annotated[tuple[str, ...], _kind("a list of strings", _parse_list)]
-HostList = Annotated[tuple[str, ...], _kind("a list of hosts", _parse_hosts)]
-Port = Annotated[int, _kind("a port from 0 to 65535", int, ge=0, le=65535)]
-Seconds = Annotated[float, _kind("a duration such as 30s or 5m", parse_seconds, ge=0)]
-Timeout = Annotated[float, _kind("a duration of at most 1d", parse_seconds, ge=0, le=86400)]
-Size = Annotated[int, _kind("a size such as 500MB or 10GB", parse_size, ge=0)]
-PositiveSize = Annotated[int, _kind("a size above 0, such as 500MB", parse_size, gt=0)]
-OptionalSize = Annotated[int | None, _kind("a size such as 500MB or 10GB", parse_size, ge=0)]
-Duration = Annotated[str, _kind("a duration such as '7 days'", _checked_by(parse_duration))]
-IndexUrl = Annotated[str | None, _kind("a URL", _parse_index_url)]
-Cluster = Annotated[str, _kind("a DNS name or a URL", _checked_by(cluster_address))]
-Team = Annotated[str, _kind("an invitation", _parse_team)]
-ClusterSecret = Annotated[str, _kind("text", _parse_cluster_secret)]
-KuboUrl = Annotated[str, _kind("a URL", _parse_kubo)]
-PemFiles = Annotated[tuple[str, ...], _kind("one file or two", _parse_list, max_length=2)]
+Directory = Annotated[Path, _Kind("a path", Path)]
+Text = Annotated[str, _Kind("text", str)]
+Flag = Annotated[bool, _Kind("on or off", _parse_flag)]
+OptionalFlag = Annotated[bool | None, _Kind("on or off", _parse_flag)]
+TextList = Annotated[tuple[str, ...], _Kind("a list of strings", _parse_list)]
+HostList = Annotated[tuple[str, ...], _Kind("a list of hosts", _parse_hosts)]
+Port = Annotated[int, _Kind("a port from 0 to 65535", int, highest=65535)]
+Seconds = Annotated[float, _Kind("a duration such as 30s or 5m", parse_seconds)]
+Timeout = Annotated[float, _Kind("a duration of at most 1d", parse_seconds, highest=86400)]
+Size = Annotated[int, _Kind("a size such as 500MB or 10GB", parse_size)]
+PositiveSize = Annotated[int, _Kind("a size above 0, such as 500MB", parse_size, lowest=1)]
+OptionalSize = Annotated[int | None, _Kind("a size such as 500MB or 10GB", parse_size)]
+Duration = Annotated[str, _Kind("a duration such as '7 days'", _checked_by(parse_duration))]
+IndexUrl = Annotated[str | None, _Kind("a URL", _parse_index_url)]
+Cluster = Annotated[str, _Kind("a DNS name or a URL", _checked_by(cluster_address))]
+Team = Annotated[str, _Kind("an invitation", _parse_team)]
+ClusterSecret = Annotated[str, _Kind("text", _parse_cluster_secret)]
+KuboUrl = Annotated[str, _Kind("a URL", _parse_kubo)]
+PemFiles = Annotated[tuple[str, ...], _Kind("one file or two", _parse_list, highest=2)]
 _Level = Literal["debug", "info", "warning", "error"]
 _LEVELS = "debug, info, warning or error"
-LogLevel = Annotated[_Level, _kind(_LEVELS, _parse_log_level)]
+LogLevel = Annotated[_Level, _Kind(_LEVELS, _parse_log_level)]
 
 
 class Settings(NamedTuple):
@@ -444,17 +441,7 @@ def coerce(name: str, value: Any) -> Any:
             # Nobody means 20 bytes, and such a limit would empty the store.
             hint = f"add a unit, as in {parsed}MB or {parsed}GB"
             raise UsageError(f"{value!r} would be a number of bytes", hint=hint)
-        if isinstance(value, str) and not kind.bounds:
-            # The parser has checked all there is, and every `dpip run` would wait for msgspec.
-            return parsed
-        if (
-            value_type in {bool, int}
-            and type(parsed) is value_type
-            and _is_within(parsed, kind.bounds)
-        ):
-            # The same for a port or a flag, which most homes have in their file.
-            return parsed
-        return _validated(parsed, value_type, kind.bounds)
+        return _validated(parsed, value_type, kind)
     except UsageError as error:
         raise UsageError(f"setting {name}: {error.message}", hint=error.hint) from None
     except (ValueError, OverflowError):
@@ -462,20 +449,21 @@ def coerce(name: str, value: Any) -> Any:
         raise UsageError(f"setting {name}: {shown} is not {kind.description}") from None
 
 
-def _is_within(number: int, bounds: dict[str, Any]) -> bool:
-    """Return whether a number is certainly within some bounds. `_validated` knows more kinds."""
-    is_simple = bounds.keys() <= {"ge", "le"}
-    return is_simple and bool(bounds.get("ge", number) <= number <= bounds.get("le", number))
-
-
-def _validated(value: object, value_type: Any, bounds: dict[str, Any]) -> Any:
+def _validated(value: object, value_type: Any, kind: _Kind) -> Any:
     """Return a value as its type. Raises ValueError if it is of another, or out of bounds."""
-    import msgspec  # noqa: PLC0415 - rarely needed
-
-    try:
-        converted = msgspec.convert(value, value_type)
-        if converted is not None:
-            msgspec.convert(converted, Annotated[type(converted), msgspec.Meta(**bounds)])
-    except msgspec.ValidationError as error:
-        raise ValueError(str(error)) from None
-    return converted
+    if isinstance(value, list | tuple):
+        value = tuple(value)
+        are_texts = all(isinstance(item, str) for item in value)
+        is_valid = value_type == tuple[str, ...] and are_texts and len(value) <= kind.highest
+    elif isinstance(value, int | float):
+        if value_type is float and type(value) is int:
+            value = float(value)
+        # Not `isinstance`, for which `true` is a port.
+        has_type = type(value) in {value_type, *get_args(value_type)}
+        is_valid = has_type and kind.lowest <= value <= kind.highest
+    else:
+        # These come from a parser, which has checked them. TOML also has tables and dates.
+        is_valid = isinstance(value, str | Path)
+    if not is_valid:
+        raise ValueError(kind.description)
+    return value
