@@ -14,7 +14,7 @@ INDEX = "https://index.example/simple/"
 
 def found(command: str, folder: Path) -> list[str]:
     environ = {"PIP_CONFIG_FILE": os.devnull, "XDG_CONFIG_HOME": str(folder)}
-    return [index.url for index in extra_indexes(command.split(), folder, environ, ())]
+    return [index.url for index in extra_indexes(command.split(), folder, environ)]
 
 
 @pytest.mark.parametrize(

@@ -211,8 +211,9 @@ def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> N
     )
     command = ["pip", "install", "-r", "outer.txt", "--index-url=https://known.invalid/simple"]
     environ = {"UV_INDEX": "a=https://me:x@A.invalid:443/", "PIP_CONFIG_FILE": os.devnull}
-    assert extra_indexes(command, tmp_path, environ, ["https://known.invalid/simple/"]) == [
+    assert extra_indexes(command, tmp_path, environ) == [
         NamedIndex("https://a.invalid/", for_all_names=True, read_by="uv"),
+        NamedIndex("https://known.invalid/simple/"),
         NamedIndex("https://inner.invalid/simple/", for_all_names=True),
         NamedIndex("https://locked.invalid/cpu/", file_origin="https://files.invalid/"),
     ]
@@ -240,7 +241,7 @@ def test_indexes_are_found_however_the_command_names_them(
     (tmp_path / "space/member").mkdir(parents=True)
     (tmp_path / "space/member/pyproject.toml").write_text("[project]")
     (tmp_path / "space/pyproject.toml").write_text(f"[tool.uv.workspace]\n[[tool.uv.index]]\n{row}")
-    found = extra_indexes(command, tmp_path, {"PIP_CONFIG_FILE": os.devnull}, [])
+    found = extra_indexes(command, tmp_path, {"PIP_CONFIG_FILE": os.devnull})
     assert {(each.url, each.for_all_names) for each in found} == {("https://other.invalid/", True)}
 
 

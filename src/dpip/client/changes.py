@@ -35,26 +35,20 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
     """
     # Older code may not know this change, or may not enforce it as this code promises.
     restart_if_outdated(home)
-    if Home(home).has_guests():
-        return _change_shared(home, function, arguments)
-    if (admin := Admin.find(home)) is not None:
+    # In a home that machines share, the nodes of the others have to find the change there.
+    is_shared = Home(home).has_guests()
+    if not is_shared and (admin := Admin.find(home)) is not None:
         return admin.post(function.__name__, **arguments)
-    with Databases(home) as databases:
-        result = databases.state.even_if_full(lambda: function(databases, **arguments))
-    if (admin := Admin.find(home)) is not None:
-        admin.post("reload")  # it has started meanwhile
-    return result
-
-
-def _change_shared(home: Path, function: Callable[..., Any], arguments: dict[str, object]) -> Any:
-    """Make a change in a home that machines share. The nodes of the others find it there."""
     with (
         Databases(home) as databases,
         databases.state.passing_on() if databases.home.is_guest else nullcontext(),
     ):
         result = databases.state.even_if_full(lambda: function(databases, **arguments))
     if (admin := Admin.find(home)) is not None:
-        admin.post("catch_up", with_pages=False)
+        if is_shared:
+            admin.post("catch_up", with_pages=False)
+        else:
+            admin.post("reload")  # it has started meanwhile
     return result
 
 

@@ -576,9 +576,7 @@ def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) 
 
 def readiness(home: Path, url: str) -> dict[str, Any]:
     """Return the JSON of `/readyz` as the owner sees it: `status`, and any `problems`."""
-    found = _get(url, "/readyz", HEALTH_TIMEOUT, home)
-    # A node of an earlier version has no such page.
-    return found if "status" in found else {}
+    return _get(url, "/readyz", HEALTH_TIMEOUT, home)
 
 
 def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:

@@ -27,7 +27,7 @@ from dpip.resolver.project_files import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
 
 MAX_INDEXES = 32
@@ -60,19 +60,18 @@ class NamedIndex(NamedTuple):
 
 
 def extra_indexes(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str], known: Collection[str]
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
 ) -> list[NamedIndex]:
-    """Return the indexes that a command may use in a folder, except the `known` ones.
+    """Return the indexes that a command may use in a folder.
 
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
     found: dict[NamedIndex, NamedIndex] = {}
-    roots = set(map(index_root, known))
     for index in _configured(command, folder, environ):
         if index.name.startswith(PROXIED_INDEX):
             # The user has not chosen it, so it is no reason to ask it for a private name.
             continue
-        if (root := index_root(index.url)) and root not in roots:
+        if root := index_root(index.url):
             named = index._replace(url=root, file_origin=index_root(index.file_origin) or "")
             # It is the same index under another name, or in another file.
             found.setdefault(named._replace(name="", read_by=""), named)

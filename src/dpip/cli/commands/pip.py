@@ -283,7 +283,7 @@ def environment_through_node(
         _check_bypasses(command, own, connections, loaded)
         link = _link_to_node(loaded)
         url = link.node.url
-        named = extra_indexes(command, Path.cwd(), own, ())
+        named = extra_indexes(command, Path.cwd(), own)
         plan = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
         _go_without_node_or_raise(loaded, error, fallback)
@@ -295,8 +295,7 @@ def environment_through_node(
     # Now that the node runs, its answer counts. `_has_rules` reads the home, for when none does.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     upstream = plan["urls"][0]
-    # A node of an older version does not say.
-    report.has_snapshots = plan.get("has_snapshots", False)
+    report.has_snapshots = plan["has_snapshots"]
     has_own_tls = has_own_certificates(command, own)
     known = _indexes_of_node(url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]

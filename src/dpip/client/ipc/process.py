@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import __version__
-from dpip.base.errors import AlreadyRunning, DiskFull, HomeNotWritable
+from dpip.base.errors import AlreadyRunning, HomeNotWritable
 from dpip.base.system.files import is_read_only, open_shared, remove, replace, user_id
 from dpip.base.system.locks import is_held, try_lock
 from dpip.base.system.machines import is_own_directory
 from dpip.base.system.processes import is_suspended, resume, start_time
 from dpip.client.ipc.code import code_digest, code_state
-from dpip.home import Home, prepare
+from dpip.home import Home, disk_errors, prepare
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -87,12 +87,9 @@ def node_record(home: Path, url: str) -> Iterator[None]:
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
     record = RunningNode(*this_process(), url, __version__, variables, code_state(), code_digest())
     temporary = path.with_suffix(".tmp")
-    try:
+    with disk_errors(path):
         temporary.write_text(json.dumps(record._asdict()) + "\n")
         replace(temporary, path)
-    except OSError as error:
-        kind = DiskFull if error.errno == 28 else HomeNotWritable
-        raise kind(f"cannot write {path}: {error.strerror}") from None
     try:
         yield
     finally:
