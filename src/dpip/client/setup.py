@@ -88,6 +88,19 @@ class ConfigChange:
     reason: str = ""
 
 
+def toml_change(tool: str, path: Path, text: str, otherwise: str) -> ConfigChange:
+    """Return the change of a TOML file, or the reason `otherwise` if the new text is invalid.
+
+    TOML allows a key only once, and the user may have written one of ours in another form, as with
+    `[[index]]`.
+    """
+    try:
+        tomllib.loads(text)
+    except ValueError:
+        return ConfigChange(tool, reason=otherwise)
+    return ConfigChange(tool, path, text)
+
+
 def changes(
     scope: str, environ: Mapping[str, str], url: str, *, indexes: Mapping[str, str], uv_way: UvWay
 ) -> Iterator[ConfigChange]:
@@ -168,14 +181,10 @@ def _for_uv(
     values = uv_values(url, scope, indexes)
     # The variables need `index`, which an older uv can read.
     text = add(read(path), "", values if way is UvWay.FILE else {"index": values["index"]})
-    try:
-        tomllib.loads(text)
-    except ValueError:
-        # TOML allows a key only once, and the file has one of ours, as with `[[index]]`.
-        yield ConfigChange("uv", reason=f"{path} names indexes itself; use `dpip run -- uv`")
-        return
-    yield ConfigChange("uv", path, text)
-    yield from _for_shells(scope, environ, uv_variables(url, indexes), way)
+    change = toml_change("uv", path, text, f"{path} names indexes itself; use `dpip run -- uv`")
+    yield change
+    if change.path is not None:
+        yield from _for_shells(scope, environ, uv_variables(url, indexes), way)
 
 
 def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
@@ -335,14 +344,8 @@ def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
         return
     path = poetry_file(environ)
     text = add(read(path), "", {"plugins.pypi_mirror.url": f'"{url}/simple/"'})
-    try:
-        tomllib.loads(text)
-    except ValueError:
-        # As for uv: the new key collides with what the file has.
-        reason = f"{path} has settings for plugins; use `dpip run -- poetry`"
-        yield ConfigChange("poetry", reason=reason)
-        return
-    yield ConfigChange("poetry", path, text)
+    reason = f"{path} has settings for plugins; use `dpip run -- poetry`"
+    yield toml_change("poetry", path, text, reason)
 
 
 def poetry_file(environ: Mapping[str, str]) -> Path:

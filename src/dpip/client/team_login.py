@@ -13,15 +13,13 @@ HTTPS; `.netrc` is by host alone, so git and pip would send the token to other s
 from __future__ import annotations
 
 import json
-import tomllib
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.config_lines import add_more, append, restore
 from dpip.base.system.places import uv_configuration
 from dpip.client.ipc.owner import with_token
 from dpip.client.project_indexes import PROXIED_INDEX
-from dpip.client.setup import ConfigChange, read
+from dpip.client.setup import ConfigChange, read, toml_change
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -77,10 +75,6 @@ def _for_poetry(change: ConfigChange, team: Invitation) -> ConfigChange:
 
 
 def _if_valid(change: ConfigChange, text: str) -> ConfigChange:
-    try:
-        tomllib.loads(text)
-    except ValueError:
-        # TOML allows a key only once, and the user has written one of ours in another form.
-        reason = f"the team's login does not fit into {change.path}; use `dpip run`"
-        return ConfigChange(change.tool, reason=reason)
-    return replace(change, text=text)
+    assert change.path is not None
+    reason = f"the team's login does not fit into {change.path}; use `dpip run`"
+    return toml_change(change.tool, change.path, text, reason)
