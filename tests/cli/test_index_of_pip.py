@@ -17,7 +17,7 @@ from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip import running_node, settings
+from dpip import settings
 from dpip.home import Home
 
 pytestmark = pytest.mark.process
@@ -147,23 +147,11 @@ def test_prefetch_asks_no_index_that_pip_would_not(
     assert [name.split("-")[1] for name in stored()] == ["1.0"] * 3
 
 
-def test_doctor_and_restart_say_that_the_node_has_another_index(company: FixtureIndex) -> None:
+def test_restart_says_that_the_node_has_another_index(company: FixtureIndex) -> None:
     Path("company.conf").write_text(f"[global]\nindex-url = {company.url}\n")
-    pip, claim = {"PIP_CONFIG_FILE": "company.conf"}, "the node uses it as its upstream"
-    assert claim not in dpip("doctor", **pip).stdout, "one that starts by itself would not"
     assert dpip("node", "start").returncode == 0
-    assert "cached as an extra index" in dpip("doctor", **pip).stdout
-    assert "pip has another index here" in dpip("node", "restart", **pip).stderr
-    assert dpip("node", "stop").returncode == dpip("node", "start", **pip).returncode == 0
-    assert claim in dpip("doctor", **pip).stdout
-
-
-def test_the_node_of_the_python_api(company: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PIP_INDEX_URL", company.url)
-    assert dpip("run", "--", sys.executable, "-c", "").returncode == 0
-    with running_node() as address:
-        assert filenames(address.url, "lamp") == [OURS.filename]
-    assert dpip("status").returncode == 6, "the index of this process does not outlive it"
+    restarted = dpip("node", "restart", PIP_CONFIG_FILE="company.conf")
+    assert "pip has another index here" in restarted.stderr
 
 
 def test_prefetch_finds_the_pages_of_an_index_that_a_tool_has_asked_without_the_login(

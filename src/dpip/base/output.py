@@ -1,7 +1,7 @@
 """Output files: atomic writes to paths that the user gave.
 
 A regular file is replaced atomically and keeps its mode and owner; after a failure or Ctrl-C it has
-its old content, without temporary files. Symbolic links are followed. Devices, pipes, sockets and
+its old content, without temporary files. Symbolic links are followed. Devices, pipes and
 open descriptors such as `/dev/stdout` are written to, never replaced.
 
 Imports only modules that are loaded anyway, because repeated commands must be fast.
@@ -77,11 +77,21 @@ def report(path: "Path", text: str) -> None:
     (sys.stderr if is_stdout else sys.stdout).write(f"{text}\n")
 
 
+def raise_if_full(path: "Path", error: "BaseException | None") -> None:
+    """Raise DiskFull if an error says that there is no room for an output file."""
+    if isinstance(error, OSError) and error.errno in _FULL:
+        from dpip.base.errors import DiskFull
+
+        # The usual hint is `dpip store gc`, which frees space in the home only.
+        hint = "free some space on the disk of that file"
+        raise DiskFull(f"cannot write {path}: {error.strerror}", hint=hint) from None
+
+
 class OutputFile:
     """Context manager that opens an output file, and keeps it if the block succeeds.
 
     `private` removes all permissions of other users; `executable` allows everybody to run the file
-    who can read it. Raises OSError.
+    who can read it. Raises OSError, but DiskFull for a lack of space, also in the block.
     """
 
     def __init__(self, path: "Path", *, private: bool = False, executable: bool = False) -> None:
@@ -99,8 +109,6 @@ class OutputFile:
         if descriptor is not None:
             # Opening a redirected file by name would overwrite it from the beginning.
             self._file = os.fdopen(os.dup(descriptor), "wb")
-        elif before is not None and stat.S_ISSOCK(before.st_mode):
-            self._file = _connected(self._place)
         elif not self._is_regular or not self._replace(before):
             self._file = _existing(self._place)
             if self._is_regular:
@@ -117,8 +125,12 @@ class OutputFile:
         try:
             if kind is None:
                 self._keep()
+        except OSError as failed:
+            raise_if_full(self._path, failed)
+            raise
         finally:
             self._discard()
+        raise_if_full(self._path, error)
 
     def _replace(self, before: "os.stat_result | None") -> bool:
         """Open a new file beside the old one; False if the old one has to be written itself."""
@@ -133,8 +145,9 @@ class OutputFile:
                 self._resemble(before)
         except BaseException as error:
             self._discard()
+            raise_if_full(self._path, error)
             # The directory is not writable, or the new file cannot get the old owner.
-            if isinstance(error, OSError) and before and error.errno not in _FULL:
+            if isinstance(error, OSError) and before:
                 return False
             raise
         return True
@@ -230,6 +243,8 @@ def _examine(place: str, descriptor: int | None) -> os.stat_result | None:
             raise NotADirectoryError(errno.ENOENT, f"there is no directory {place}") from None
     if found is not None and stat.S_ISDIR(found.st_mode):
         raise IsADirectoryError(errno.EISDIR, "it is a directory")
+    if found is not None and stat.S_ISSOCK(found.st_mode):
+        raise OSError(errno.ENXIO, "it is a socket")
     if not os.access(place, os.W_OK, effective_ids=os.access in os.supports_effective_ids):
         reason = f"no permission to create files in {place}" if found is None else "no permission"
         raise PermissionError(errno.EACCES, reason)
@@ -257,14 +272,6 @@ def _existing(place: str) -> "BinaryIO":
     return open(place, "wb", opener=lambda name, given: os.open(name, given & ~flags))
 
 
-def _connected(place: str) -> "BinaryIO":
-    import socket
-
-    with socket.socket(socket.AddressFamily["AF_UNIX"]) as connection:
-        connection.connect(place)
-        return connection.makefile("wb")
-
-
 def _complete(file: "BinaryIO") -> None:
     """Truncate a regular file at the current position, and sync it to disk."""
     file.truncate()
@@ -272,7 +279,6 @@ def _complete(file: "BinaryIO") -> None:
 
 
 def _failure(path: "Path", error: OSError) -> "DpipError":
-    from dpip.base.errors import DiskFull, OutputNotWritable
+    from dpip.base.errors import OutputNotWritable
 
-    kind = DiskFull if error.errno in _FULL else OutputNotWritable
-    return kind(f"cannot write {path}: {error.strerror or error}")
+    return OutputNotWritable(f"cannot write {path}: {error.strerror or error}")

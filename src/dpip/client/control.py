@@ -55,7 +55,6 @@ from dpip.base.system.processes import (
     DETACHED,
     is_suspended,
     kill,
-    launch_of,
     request_stop,
     start_time,
 )
@@ -87,8 +86,6 @@ _KNOWN: dict[str, type[DpipError]] = {
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 HEALTH_TIMEOUT = 20.0
 """Seconds after which a node counts as silent: on a busy machine, it may stall for several."""
-_RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
-"""How `start` has always begun the arguments of a node."""
 _HARMLESS = frozenset({"home", "port", "name", "log_level", "trusted_root", "cache_extra_indexes"})
 """Settings that do not change what the node serves, and to whom."""
 _LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
@@ -324,7 +321,6 @@ def _as_user(home: Path) -> Iterator[bool]:
 
 _blocks: Counter[Path] = Counter()
 """The number of open `using` blocks, by home."""
-_to_stop: set[Path] = set()
 _blocks_lock = threading.Lock()
 
 
@@ -333,12 +329,10 @@ def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
     """Limit this process's use of the node to a block, for a process that lives on afterwards.
 
     `ensure_running` registers a user until it ends, and nobody restarts a node that has one. With
-    `stop_node`, the last block stops a node that is not shared, unless others are using it.
+    `stop_node`, the block ends with `stop_if_unused`.
     """
     with _blocks_lock:
         _blocks[home] += 1
-        if stop_node:
-            _to_stop.add(home)
     try:
         yield
     finally:
@@ -347,39 +341,35 @@ def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
             # A process has one file for all its blocks, which threads of the Python API may have
             # open at the same time.
             if not _blocks[home]:
-                _end_use(home)
+                with contextlib.suppress(OSError):
+                    (Home(home).node_users / f"{os.getpid()}.pid").unlink()
+        if stop_node:
+            stop_if_unused(home)
 
 
 def stop_if_unused(home: Path) -> None:
-    """Stop a node that is not shared, unless a command is using it. Raises StopFailed."""
-    with using(home, stop_node=True):
-        pass
+    """Stop a node that is not shared, unless another process is using it. Raises StopFailed."""
+    with using(home), _as_user(home) as has_other_users:
+        found = read_record(home)
+        if found and found.variables is not None and not has_other_users:
+            stop(home)
 
 
-def _end_use(home: Path) -> None:
-    if home in _to_stop:
-        _to_stop.remove(home)
-        with _as_user(home) as has_other_users:
-            found = read_record(home)
-            if found and found.variables is not None and not has_other_users:
-                stop(home)
-    with contextlib.suppress(OSError):
-        (Home(home).node_users / f"{os.getpid()}.pid").unlink()
-
-
-def restart_with_pips_index(settings: Settings) -> RunningNode:
+@contextlib.contextmanager
+def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
     """Replace a node that has started by itself by one with all variables of this process.
 
-    It is stopped at the end of the `using` block around this call. Raises NodeInUse and
-    SettingsDiffer.
+    It is stopped at the end of the block. Raises NodeInUse and SettingsDiffer.
     """
     if serves_others(settings.home):
         raise SettingsDiffer("the node is shared, and pip's index would change it for everybody")
-    with using(settings.home, stop_node=True), _as_user(settings.home) as has_other_users:
-        if has_other_users:
-            raise NodeInUse("another command is using the node with another index than pip's")
-        stop(settings.home)
-        return _start_on_any_port(settings, _inherited(os.environ), os.environ)
+    with using(settings.home, stop_node=True):
+        with _as_user(settings.home) as has_other_users:
+            if has_other_users:
+                raise NodeInUse("another command is using the node with another index than pip's")
+            stop(settings.home)
+            node = _start_on_any_port(settings, _inherited(os.environ), os.environ)
+        yield node
 
 
 def _start_on_any_port(
@@ -459,7 +449,8 @@ def start(
     """
     import tempfile
 
-    command = [sys.executable, *_RUN, "--background", "--home", str(settings.home), *flags]
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json", "--background"]
+    command += ["--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(
             command,
@@ -512,34 +503,18 @@ def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
     try:
         launch = admin.get("launch")
     except NotRunning:
-        # A node that hangs, or is too old for the question, needs a restart most of all.
-        return _relaunch_process(home, admin.node)
+        raise NotRestartable(
+            f"the node (process {admin.node.pid}) does not say how it was started",
+            hint="run `dpip node stop`, and start it as before",
+        ) from None
     if launch is None:
-        raise _not_in_background(admin.node)
+        raise NotRestartable(
+            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
+        )
     # Commands that are running know the node by its port.
     port = {"port": urlsplit(admin.node.url).port} if launch["any_port"] else {}
     flags = as_arguments(launch["flags"] | port)
     return partial(start, Settings(home=home), flags, launch["environ"])
-
-
-def _relaunch_process(home: Path, node: RunningNode) -> Callable[[], RunningNode]:
-    """Like `relaunch`, from what the system knows of the process."""
-    if (found := launch_of(node.pid) if may_signal(home, node) else None) is None:
-        raise NotRestartable(
-            f"the node (process {node.pid}) does not say how it was started",
-            hint="run `dpip node stop`, and start it as before",
-        )
-    (_, *words), environ = found
-    if words[: len(_RUN)] != _RUN or "--home" not in words:
-        raise _not_in_background(node)
-    # `start` puts the flags after `--home DIR`.
-    return partial(start, Settings(home=home), words[words.index("--home") + 2 :], environ)
-
-
-def _not_in_background(node: RunningNode) -> NotRestartable:
-    return NotRestartable(
-        f"the node (process {node.pid}) runs in a terminal or under a service manager"
-    )
 
 
 def stop(home: Path) -> RunningNode:
@@ -601,9 +576,7 @@ def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) 
 
 def readiness(home: Path, url: str) -> dict[str, Any]:
     """Return the JSON of `/readyz` as the owner sees it: `status`, and any `problems`."""
-    found = _get(url, "/readyz", HEALTH_TIMEOUT, home)
-    # A node of an earlier version has no such page.
-    return found if "status" in found else {}
+    return _get(url, "/readyz", HEALTH_TIMEOUT, home)
 
 
 def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:

@@ -27,7 +27,7 @@ from dpip.resolver.project_files import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
 
 MAX_INDEXES = 32
@@ -60,19 +60,18 @@ class NamedIndex(NamedTuple):
 
 
 def extra_indexes(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str], known: Collection[str]
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
 ) -> list[NamedIndex]:
-    """Return the indexes that a command may use in a folder, except the `known` ones.
+    """Return the indexes that a command may use in a folder.
 
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
     found: dict[NamedIndex, NamedIndex] = {}
-    roots = set(map(index_root, known))
     for index in _configured(command, folder, environ):
         if index.name.startswith(PROXIED_INDEX):
             # The user has not chosen it, so it is no reason to ask it for a private name.
             continue
-        if (root := index_root(index.url)) and root not in roots:
+        if root := index_root(index.url):
             named = index._replace(url=root, file_origin=index_root(index.file_origin) or "")
             # It is the same index under another name, or in another file.
             found.setdefault(named._replace(name="", read_by=""), named)
@@ -183,13 +182,6 @@ def project_indexes(folder: Path) -> Iterator[NamedIndex]:
         is_member = is_member or bool(found) or os.path.isfile(parent / "pyproject.toml")  # noqa: PTH113
 
 
-def uv_file(scope: str, folder: Path, environ: Mapping[str, str]) -> Path:
-    """Return the configuration file of uv for a scope."""
-    if scope == "project":
-        return folder / "uv.toml"
-    return uv_configuration(environ, for_all_users=scope != "user")
-
-
 def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[str, Any]]:
     """Return the configuration files of uv for a folder, those first that have priority."""
     if named := environ.get("UV_CONFIG_FILE"):
@@ -201,7 +193,7 @@ def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[st
         if any(found.values()):
             break
     for scope in ("user", "global"):
-        path = uv_file(scope, folder, environ)
+        path = uv_configuration(scope, environ)
         found[path] = read_toml(path)
     return found
 

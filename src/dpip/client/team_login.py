@@ -13,15 +13,13 @@ HTTPS; `.netrc` is by host alone, so git and pip would send the token to other s
 from __future__ import annotations
 
 import json
-import tomllib
-from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.config_lines import add_more, append, restore
+from dpip.base.system.places import uv_configuration
 from dpip.client.ipc.owner import with_token
-from dpip.client.project_indexes import PROXIED_INDEX, uv_file
-from dpip.client.setup import ConfigChange, read
+from dpip.client.project_indexes import PROXIED_INDEX
+from dpip.client.setup import ConfigChange, read, toml_change
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -46,7 +44,7 @@ def with_logins(
 ) -> list[ConfigChange]:
     """Return the changes for a user's account, with the logins for its team."""
     changes = [_for_poetry(each, team) if each.tool == "poetry" else each for each in planned]
-    path = uv_file("user", Path(), environ)
+    path = uv_configuration("user", environ)
     for_uv = next((each for each in changes if each.path == path), None)
     if for_uv is None:
         if path.exists() and not path.is_file():
@@ -77,10 +75,6 @@ def _for_poetry(change: ConfigChange, team: Invitation) -> ConfigChange:
 
 
 def _if_valid(change: ConfigChange, text: str) -> ConfigChange:
-    try:
-        tomllib.loads(text)
-    except ValueError:
-        # TOML allows a key only once, and the user has written one of ours in another form.
-        reason = f"the team's login does not fit into {change.path}; use `dpip run`"
-        return ConfigChange(change.tool, reason=reason)
-    return replace(change, text=text)
+    assert change.path is not None
+    reason = f"the team's login does not fit into {change.path}; use `dpip run`"
+    return toml_change(change.tool, change.path, text, reason)

@@ -148,34 +148,15 @@ def run_through_node(
     if code != 0 and code not in _STOPPED and environ:
         from dpip.client.failure import failure_reason
 
-        reason = failure_reason(command, began)
+        reason = failure_reason(began)
     if "--locked" in command or "--frozen" in command:
         # The note about followed indexes is a warning about the lock file, and uv has written none.
         report.followed.clear()
         report.is_locked = code == 0
-    elif _only_installs(command):
+    elif _only_installs(command) or (code != 0 and _locks_only_on_success(command)):
         report.followed.clear()
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
-    is_install = not {"install", "sync", "add"}.isdisjoint(command)
-    if code == 0 and environ and is_install:
-        mention_lan()
     return code
-
-
-def mention_lan() -> None:
-    """Mention the setting `lan` once, on a terminal, unless the user has chosen already."""
-    from dpip import settings
-
-    if not sys.stderr.isatty():
-        return
-    with contextlib.suppress(OSError, DpipError):
-        loaded = settings.load()
-        if not loaded.cluster and settings.origins(loaded.home)["lan"] == "default":
-            # This fails if the file exists, so only the first command gets to print the line.
-            Home(loaded.home).lan_hint.touch(0o600, exist_ok=False)
-            sys.stderr.write(
-                "dpip: to share downloads on your local network, run `dpip config set lan on`\n"
-            )
 
 
 def _check_bypasses(
@@ -257,6 +238,15 @@ def _only_installs(command: Sequence[str]) -> bool:
     return is_pip and not has_report and not {"install", "sync", "download"}.isdisjoint(command)
 
 
+def _locks_only_on_success(command: Sequence[str]) -> bool:
+    """Return whether a command is `uv add` or `uv lock`, which change nothing if they fail.
+
+    `uv sync` and `uv run` are not among them: they may write the lock file, and fail afterwards.
+    """
+    is_uv = Path(command[0]).stem == "uv"
+    return is_uv and "run" not in command and not {"add", "lock"}.isdisjoint(command)
+
+
 def _has_rules(loaded: Settings) -> bool:
     """Return whether tools must not bypass the node of a home."""
     from dpip.store.routing_table import has_rules
@@ -293,7 +283,7 @@ def environment_through_node(
         _check_bypasses(command, own, connections, loaded)
         link = _link_to_node(loaded)
         url = link.node.url
-        named = extra_indexes(command, Path.cwd(), own, ())
+        named = extra_indexes(command, Path.cwd(), own)
         plan = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
         _go_without_node_or_raise(loaded, error, fallback)
@@ -305,8 +295,7 @@ def environment_through_node(
     # Now that the node runs, its answer counts. `_has_rules` reads the home, for when none does.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     upstream = plan["urls"][0]
-    # A node of an older version does not say.
-    report.has_snapshots = plan.get("has_snapshots", False)
+    report.has_snapshots = plan["has_snapshots"]
     has_own_tls = has_own_certificates(command, own)
     known = _indexes_of_node(url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]

@@ -22,6 +22,7 @@ from dpip import settings
 from dpip.base import output
 from dpip.base.config_lines import is_changed, restore
 from dpip.base.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
+from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.credentials import Credentials
 from dpip.base.http.pip_config import pip_index, public_index
 from dpip.base.http.public_hosts import PublicHosts
@@ -33,7 +34,7 @@ from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
 from dpip.client import control, service, setup, shell_files, team_login, uv_caches
 from dpip.client.control import SETUP_HINT
-from dpip.client.ipc.owner import Owner, readable_url, with_token
+from dpip.client.ipc.owner import Owner, with_token
 from dpip.client.ipc.process import read_record
 from dpip.client.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
 from dpip.client.setup import FILE_STOPS, UvWay, read, write
@@ -54,7 +55,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     scopes = parser.add_mutually_exclusive_group()
     for name, text in (
         ("user", "Set up your user account (default)"),
-        ("project", "Set up the project in this folder only: its .venv, and uv"),
         ("global", "Set up all users of this machine or container image"),
     ):
         scopes.add_argument(f"--{name}", dest="scope", action="store_const", const=name, help=text)
@@ -125,11 +125,7 @@ def set_up(
     team = Invitation.parse(config.team) if config.team and scope == "user" else None
     if team is not None:
         indexes = {**indexes, **team_login.proxied_index(team)}
-    planned = list(
-        setup.changes(
-            scope, Path.cwd(), os.environ, node, own["index_url"], indexes=indexes, uv_way=uv_way
-        )
-    )
+    planned = list(setup.changes(scope, os.environ, node, indexes=indexes, uv_way=uv_way))
     if team is not None:
         planned = team_login.with_logins(planned, team, os.environ)
     files = {each.path: each for each in planned if each.path}
@@ -176,7 +172,7 @@ def set_up(
 
 def _default_uv_way(scope: str, *, may_ask: bool) -> UvWay:
     """Return the way that the user has agreed to. Where only the file can serve, ask a person."""
-    way = setup.current_uv_way(scope, Path.cwd(), os.environ)
+    way = setup.current_uv_way(scope, os.environ)
     if way is UvWay.FILE or shell_files.startup_files(scope, os.environ):
         return way
     if not (
@@ -283,11 +279,11 @@ def _url(config: Settings, scope: str) -> str:
     url = config._replace(host=host).url
     if scope == "global":
         return url
-    if Credentials().find(url):
-        # Tools would send the login that netrc has for this host, and the node would refuse it.
+    # Without a token, tools would send the login that netrc has for this host, and be refused.
+    if Credentials().find(url) or not is_reader_address(config.private_readers, host):
         prepare(config.home)  # The key of the token is kept there.
         return with_token(url, Owner(config.home).reader_token())
-    return readable_url(config, url, Owner.reader_token)
+    return url
 
 
 def require_port(config: Settings) -> None:
