@@ -118,10 +118,11 @@ held.enter_context(node_record(home, "http://127.0.0.1:9"))
         assert node.wait() == -signal.SIGKILL
 
 
-def test_a_node_that_cannot_be_asked_is_not_restarted_with_other_options(home: Path) -> None:
+def test_a_node_that_cannot_be_asked_is_restarted_with_its_options(home: Path) -> None:
     old = control.start(settings.load(), ["--offline"])
-    # The node refuses this command now.
+    # The node refuses this command now, as one does that is too old for it.
     Home(home).owner_key.unlink()
-    assert "run `dpip node stop`, and start it as before" in dpip("node", "restart").stderr
-    assert control.running(home).pid == old.pid
-    assert dpip("node", "stop").returncode == 0
+    assert "run `dpip node restart`" in dpip("block", "lamp", "--why", "it steals").stderr
+    assert dpip("node", "restart").returncode == 0
+    status = json.loads(dpip("status", "--json").stdout)
+    assert (status["pid"] == old.pid, status["offline"]) == (False, True)

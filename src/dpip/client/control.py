@@ -55,6 +55,7 @@ from dpip.base.system.processes import (
     DETACHED,
     is_suspended,
     kill,
+    launch_of,
     request_stop,
     start_time,
 )
@@ -86,6 +87,8 @@ _KNOWN: dict[str, type[DpipError]] = {
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 HEALTH_TIMEOUT = 20.0
 """Seconds after which a node counts as silent: on a busy machine, it may stall for several."""
+_RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
+"""How `start` has always begun the arguments of a node."""
 _HARMLESS = frozenset({"home", "port", "name", "log_level", "trusted_root", "cache_extra_indexes"})
 """Settings that do not change what the node serves, and to whom."""
 _LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
@@ -449,8 +452,7 @@ def start(
     """
     import tempfile
 
-    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json", "--background"]
-    command += ["--home", str(settings.home), *flags]
+    command = [sys.executable, *_RUN, "--background", "--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(
             command,
@@ -503,18 +505,34 @@ def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
     try:
         launch = admin.get("launch")
     except NotRunning:
-        raise NotRestartable(
-            f"the node (process {admin.node.pid}) does not say how it was started",
-            hint="run `dpip node stop`, and start it as before",
-        ) from None
+        # A node that hangs, or is too old for the question, needs a restart most of all.
+        return _relaunch_process(home, admin.node)
     if launch is None:
-        raise NotRestartable(
-            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
-        )
+        raise _not_in_background(admin.node)
     # Commands that are running know the node by its port.
     port = {"port": urlsplit(admin.node.url).port} if launch["any_port"] else {}
     flags = as_arguments(launch["flags"] | port)
     return partial(start, Settings(home=home), flags, launch["environ"])
+
+
+def _relaunch_process(home: Path, node: RunningNode) -> Callable[[], RunningNode]:
+    """Like `relaunch`, from what the system knows of the process."""
+    if (found := launch_of(node.pid) if may_signal(home, node) else None) is None:
+        raise NotRestartable(
+            f"the node (process {node.pid}) does not say how it was started",
+            hint="run `dpip node stop`, and start it as before",
+        )
+    (_, *words), environ = found
+    if words[: len(_RUN)] != _RUN or "--home" not in words:
+        raise _not_in_background(node)
+    # `start` puts the flags after `--home DIR`.
+    return partial(start, Settings(home=home), words[words.index("--home") + 2 :], environ)
+
+
+def _not_in_background(node: RunningNode) -> NotRestartable:
+    return NotRestartable(
+        f"the node (process {node.pid}) runs in a terminal or under a service manager"
+    )
 
 
 def stop(home: Path) -> RunningNode:

@@ -85,6 +85,16 @@ def kill(pid: int) -> None:
         psutil.Process(pid).kill()
 
 
+def launch_of(pid: int) -> tuple[list[str], dict[str, str]] | None:
+    """Return the command line and the variables of a process; None if they cannot be read."""
+    import psutil
+
+    with contextlib.suppress(OSError, psutil.Error):
+        process = psutil.Process(pid)
+        return process.cmdline(), process.environ()
+    return None
+
+
 def started_with(value: str) -> Iterator[Path]:
     """Yield the folders in /proc of the processes that have a text in their environment."""
     with contextlib.suppress(OSError):
