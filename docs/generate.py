@@ -44,7 +44,7 @@ def errors() -> list[str]:
 
 SETTING_GROUPS = {
     "Basics": ("home", "index_url", "offline", "team", "store_size", "log_level"),
-    "Bad releases": ("cooldown*", "osv_feeds", "trusted_root"),
+    "Bad releases": ("cooldown*", "osv_feeds"),
     "Serving other machines": (
         *("host", "port", "public_url", "allowed_hosts", "trusted_proxies", "private_readers"),
         *("share_upstream", "public_hosts", "tls_*"),

@@ -237,8 +237,6 @@ class Settings(NamedTuple):
     trusted_nodes: TextList = ()
     """Peers whose news and blocks of public packages are trusted: RIDs or key hashes, separated by
     commas."""
-    trusted_root: Text = ""
-    """Trusted root file (JSON) for verifying attestations. Default: Sigstore's public instance."""
     allow_unsigned: Flag = False
     """Accept peers that use KOI-net 1.0, which has no signatures."""
     private_readers: TextList = THIS_MACHINE

@@ -89,7 +89,7 @@ HEALTH_TIMEOUT = 20.0
 """Seconds after which a node counts as silent: on a busy machine, it may stall for several."""
 _RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
 """How `start` has always begun the arguments of a node."""
-_HARMLESS = frozenset({"home", "port", "name", "log_level", "trusted_root", "cache_extra_indexes"})
+_HARMLESS = frozenset({"home", "port", "name", "log_level", "cache_extra_indexes"})
 """Settings that do not change what the node serves, and to whom."""
 _LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
 """Variables that say where the user's own configuration files are."""

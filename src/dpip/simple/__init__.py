@@ -26,7 +26,7 @@ an import contract keeps the rest of dpip to them:
     repository         the errors, and what a server needs of a source of files
     routing            the one source of each project name
     archive_metadata   the metadata in wheels and sdists
-    provenance         attestations, and their verification
+    provenance         the attestations of a file
     upload             the form that twine sends, and its checks
     client             requests to an index, with aiohttp
     server             answers to package tools, with Starlette

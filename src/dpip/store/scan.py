@@ -15,7 +15,6 @@ import msgspec
 
 from dpip.ipfs.disk import LOST, FileFinding, check_archive, check_blocks
 from dpip.ipfs.errors import Unavailable
-from dpip.simple.provenance import VerificationResult  # noqa: TC001 - msgspec needs it
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -35,7 +34,7 @@ class Report:
     """Progress and result of a run. `problems` say what could not be checked.
 
     Of the `archives`, `hashed` were read, with `size` bytes. The `projects`, which list `files`,
-    were compared. `attested` has the results of verifying attestations, by file name.
+    were compared.
     """
 
     archives: int = 0
@@ -46,7 +45,6 @@ class Report:
     files: int = 0
     findings: list[FileFinding] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
-    attested: dict[str, VerificationResult] = field(default_factory=dict)
     resumed: bool = False
 
 

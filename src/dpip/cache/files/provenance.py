@@ -37,26 +37,18 @@ class ProvenanceStore:
         self._upstream = upstream
         self._offline = offline
 
-    def stored(self, key: str, filename: str) -> bytes | None:
-        """Return the stored provenance of a file, or None."""
-        return self._catalog.provenance(key, filename)
-
     async def get(self, key: str, filename: str) -> bytes:
         """Return the provenance of a listed file.
 
         Raises FileNotFound if it has none, NotStored, UpstreamUnavailable, UpstreamInvalid.
         """
-        stored = self.stored(key, filename)
+        stored = self._catalog.provenance(key, filename)
         if stored is not None:
             return stored
         record = self._catalog.file(key, filename)
         if record is None or record.provenance is None:
             raise FileNotFound(f"there is no provenance of {filename[:200]!r}")
-        return await self.fetch(record)
-
-    async def fetch(self, record: FileRecord) -> bytes:
-        """Download the provenance of a file and store it."""
-        url = record.provenance or ""
+        url = record.provenance
         if self._offline:
             raise NotStored(
                 f"the provenance of {record.filename} is not stored, and the node is offline"

@@ -27,7 +27,6 @@ from dpip.simple.names import normalize
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.simple.provenance import VerificationResult
     from dpip.store.scan import Report
 
 
@@ -62,16 +61,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--offline", action="store_true", default=None, help="Do not contact upstream"
     )
-    parser.add_argument(
-        "--provenance", action="store_true", help="Also verify attestations (PEP 740)"
-    )
-    parser.add_argument(
-        "--publisher",
-        action="append",
-        default=[],
-        metavar="URL",
-        help="Fail unless this repository (or e-mail address) published every file; repeatable",
-    )
     parser.add_argument("--restart", action="store_true", help="Start over instead of resuming")
     add_json(parser)
 
@@ -80,15 +69,12 @@ def run(args: argparse.Namespace) -> int:
     """Run the checks; returns the exit code."""
     flags = {"home": args.home, "index_url": args.index_url, "offline": args.offline}
     config = settings.load(flags)
-    args.provenance |= bool(args.publisher)
     _check_options(args, offline=config.offline)
     options = verification.Options(
         names=tuple(dict.fromkeys(map(normalize, args.names))),
         share=0 if args.quick else (args.sample or 100) / 100,
         repair=args.repair,
         upstream=args.upstream,
-        provenance=args.provenance,
-        publishers=tuple(one.rstrip("/") for one in args.publisher),
     )
     lines = []
     report: Report
@@ -119,20 +105,19 @@ def run(args: argparse.Namespace) -> int:
     for problem in report.problems:
         sys.stderr.write(f"warning: {problem}\n")
     if report.archives or report.blocks or report.projects or report.findings:
-        lines += _lines(report, with_provenance=args.provenance)
+        lines += _lines(report)
     else:
         place = args.index or config.home
         sys.stderr.write(f"warning: nothing was checked: found no packages in {place}\n")
     print_result(asdict(report), *lines, as_json=args.json, is_prose=True)
-    failed = any(one.problems for one in report.attested.values())
-    if failed or not all(one.repaired for one in report.findings):
+    if not all(one.repaired for one in report.findings):
         return 1
     return UNCHECKED if report.problems else 0
 
 
 def _check_options(args: argparse.Namespace, *, offline: bool) -> None:
     if args.index is not None:
-        for name in ("repair", "quick", "sample", "provenance"):
+        for name in ("repair", "quick", "sample"):
             if getattr(args, name):
                 raise UsageError(f"--index cannot be used with --{name}")
     elif args.complete:
@@ -144,17 +129,10 @@ def _check_options(args: argparse.Namespace, *, offline: bool) -> None:
         raise UsageError("cannot compare with upstream offline", hint=hint)
 
 
-def _lines(report: Report, *, with_provenance: bool) -> list[str]:
+def _lines(report: Report) -> list[str]:
     lines = list(map(str, report.findings))
-    lines += [f"provenance: {name}: {_outcome(one)}" for name, one in report.attested.items()]
     if report.resumed:
         lines.append("Resumed an interrupted run")
-    if with_provenance:
-        found = report.attested.values()
-        failed = sum(bool(one.problems) for one in found)
-        without = sum(not one.problems and not one.attestations for one in found)
-        verified = len(found) - failed - without
-        lines.append(f"provenance: {verified} verified, {failed} failed, {without} not attested")
     hashed = format_size(report.size)
     if report.hashed < report.archives:
         hashed = f"{report.hashed:,} hashed, {hashed}" if report.hashed else "names and sizes only"
@@ -168,11 +146,3 @@ def _lines(report: Report, *, with_provenance: bool) -> list[str]:
     result = counted(len(report.findings), "error") if report.findings else "no errors"
     result += f", {repaired:,} repaired" if repaired else ""
     return [*lines, f"Checked {checked or 'the home'}: {result}"]
-
-
-def _outcome(one: VerificationResult) -> str:
-    if one.problems:
-        return f"FAILED: {'; '.join(one.problems)}"
-    if not one.attestations:
-        return "no attestations"
-    return f"verified, published by {', '.join(one.publishers)}"

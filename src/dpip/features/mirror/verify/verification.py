@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import time
 from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
 from itertools import islice
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError
 from dpip.cache.configured import ConfiguredIndex
-from dpip.cache.files.provenance import ProvenanceStore
 from dpip.features.mirror import mirror
 from dpip.features.mirror.rules.filtered_source import FilteredPages
 from dpip.features.mirror.rules.read_metadata import MetadataFilter, read_sidecars
@@ -24,12 +21,8 @@ from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.mirror.verify.differences import differences
 from dpip.home import Home
 from dpip.ipfs.disk import INDEX, FileFinding
-from dpip.simple import provenance
-from dpip.simple.model import Project
-from dpip.simple.provenance import VerificationResult
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.totals import totals
 from dpip.store.content_store import open_blocks, opened
 from dpip.store.databases import Databases
@@ -39,12 +32,11 @@ from dpip.store.stores import saved_index_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-
-    from sigstore.verify import Verifier
+    from pathlib import Path
 
     from dpip.cache.protocols import PageFetcher
     from dpip.settings import Settings
-    from dpip.simple.model import File
+    from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
 
 AT_ONCE = 6
@@ -54,17 +46,12 @@ BATCH = 24
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What to check: the projects `names`, else all. `share` of the archives are hashed.
-
-    With `publishers`, every stored file must have attestations by one of them.
-    """
+    """What to check: the projects `names`, else all. `share` of the archives are hashed."""
 
     names: tuple[str, ...] = ()
     share: float = 1.0
     repair: bool = False
     upstream: bool = False
-    provenance: bool = False
-    publishers: tuple[str, ...] = ()
 
 
 def verify(
@@ -80,17 +67,17 @@ def verify(
     `block_progress` counts the bytes of blocks; then `progress` counts archives and projects.
     Raises UsageError, and the errors of opening a home.
     """
-    verifier = attestation_verifier(settings.trusted_root) if options.provenance else None
-    compares = options.upstream or options.provenance
     with Databases(settings.home) as databases:
         catalog = databases.catalog
         settings = settings._replace(index_url=saved_index_url(settings, catalog))
         counts = totals(catalog)
-        total = counts["archives"] + counts["pages"] * compares
+        total = counts["archives"] + counts["pages"] * options.upstream
         if options.names:
-            total = sum(len(archives_of(catalog, name)) + compares for name in options.names)
+            total = sum(
+                len(archives_of(catalog, name)) + options.upstream for name in options.names
+            )
         # Only a digest is saved, because the URL may have credentials.
-        question = repr((options, settings.index_url, settings.offline, settings.trusted_root))
+        question = repr((options, settings.index_url, settings.offline))
         key = None if options.names else sha256(question.encode()).hexdigest()
         if restart:
             forget_run(catalog)
@@ -113,8 +100,8 @@ def verify(
                 scan.projects(options.names)
             else:
                 scan.everything(block_progress)
-        if compares:
-            asyncio.run(_Comparison(settings, databases, options, run, verifier).run())
+        if options.upstream:
+            asyncio.run(_Comparison(settings, databases, options, run).run())
         if not options.names:
             report.findings += _unlisted_archives(databases) if options.upstream else ()
             forget_run(catalog)
@@ -146,61 +133,20 @@ def _unlisted_archives(databases: Databases) -> Iterator[FileFinding]:
             yield FileFinding("extra", archive.filename, why, {"store": archive.sha256})
 
 
-def attestation_verifier(trusted_root: str) -> Verifier:
-    """Return a verifier for attestations that works offline.
-
-    `trusted_root` is a file with the trusted authorities and logs. By default, they are those of
-    Sigstore's public instance, as last updated on this machine.
-    Raises UsageError if the packages are not installed or the file cannot be used.
-    """
-    try:
-        # It is used later; a long run should not fail half-way.
-        import pypi_attestations  # noqa: F401, PLC0415
-        from sigstore.errors import Error  # noqa: PLC0415 - an extra
-        from sigstore.models import ClientTrustConfig, TrustedRoot  # noqa: PLC0415 - an extra
-        from sigstore.verify import Verifier  # noqa: PLC0415 - an extra
-    except ImportError as error:
-        raise UsageError(
-            f"verifying attestations needs packages that are not installed: {error}",
-            hint="install dpip from its clone with the extra: '.[provenance]'",
-        ) from None
-    # It would warn on every run that it works offline.
-    logging.getLogger("sigstore").setLevel(logging.ERROR)
-    try:
-        if trusted_root:
-            root = TrustedRoot.from_file(str(Path(trusted_root).expanduser()))
-        else:
-            root = ClientTrustConfig.production(offline=True).trusted_root
-        return Verifier(trusted_root=root)
-    except (OSError, ValueError, Error) as error:
-        place = trusted_root or "the cache of sigstore"
-        raise UsageError(
-            f"no usable trusted root in {place}: {provenance.one_line(error)}",
-            hint="set a trusted root file (JSON): dpip config set trusted_root FILE",
-        ) from None
-
-
 class _Comparison:
-    """Compares the pages of the node's own index with upstream, and verifies attestations."""
+    """Compares the pages of the node's own index with upstream."""
 
     def __init__(
-        self,
-        settings: Settings,
-        databases: Databases,
-        options: Options,
-        run: Run,
-        verifier: Verifier | None,
+        self, settings: Settings, databases: Databases, options: Options, run: Run
     ) -> None:
         self._catalog = catalog = databases.catalog
         self._upstream = upstream = ConfiguredIndex(settings)
-        self._provenances = ProvenanceStore(catalog, upstream, offline=settings.offline)
         self._pages: PageFetcher = upstream
         self._routes = databases.routes()
         self._whole = Home(settings.home).mirror_config.is_file()
         self._options = options
         self._run = run
         self._report = run.state.report
-        self._verifier = verifier
         self._slots = asyncio.Semaphore(AT_ONCE)
         if self._whole:
             scope = mirror.LiveScope(settings.home, SyncQueue(catalog))
@@ -233,15 +179,11 @@ class _Comparison:
             stored = {file.filename: file.sha256 or "" for file in files if file.key in keys}
             self._report.projects += 1
             self._report.files += len(files)
-            if self._verifier is not None:
-                pages = filter(None, (ours, theirs))
-                for file in {file.filename: file for page in pages for file in page.files}.values():
-                    await self._attested(name, file, stored.get(file.filename), self._report)
             return list(differences(ours, theirs, stored, asked=asked, whole=self._whole))
 
     async def _upstreams(self, name: str) -> tuple[bool, Project | None]:
         """Return whether upstream was asked, and its page of a project."""
-        if not self._options.upstream or self._routes.source_of(name) != DEFAULT_SOURCE:
+        if self._routes.source_of(name) != DEFAULT_SOURCE:
             return False, None
         try:
             return True, (await self._pages.fetch(name)).project
@@ -250,32 +192,6 @@ class _Comparison:
         except DpipError as error:
             self._report.problems.append(f"{name}: cannot read from upstream: {error.message}")
             return False, None
-
-    async def _attested(self, name: str, file: File, stored: str | None, done: Report) -> None:
-        """Verify a file's attestations from upstream, else the stored ones.
-
-        `stored` is the SHA-256 of the stored file.
-        """
-        assert self._verifier is not None
-        [record] = to_records(Project(name, (file,)))
-        body = self._provenances.stored(record.key, record.filename)
-        if file.provenance is not None:
-            try:
-                body = await self._provenances.fetch(record)
-            except DpipError as error:
-                if body is None:
-                    done.problems.append(f"{file.filename}: no provenance: {error.message}")
-                    return
-        digest = stored or file.sha256
-        if body is None:
-            problems = ("no attestations",) if stored and self._options.publishers else ()
-            done.attested[file.filename] = VerificationResult(problems=problems)
-        elif digest is None:
-            done.problems.append(f"{file.filename}: the index has no SHA-256")
-        else:
-            done.attested[file.filename] = provenance.check(
-                body, file.filename, digest, self._verifier, self._options.publishers
-            )
 
 
 def _stored(catalog: Catalog, last: str) -> Iterator[str]:
