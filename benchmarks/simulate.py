@@ -34,7 +34,6 @@ from dpip.base.timeouts import Timeouts
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.sources import OriginSource
 from dpip.features.mirror.rules.config import parse_config
-from dpip.features.mirror.rules.read_metadata import MetadataFilter, read_sidecars
 from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.features.mirror.sync.plan import RULES
 from dpip.features.mirror.sync.queue import SyncQueue, coverage
@@ -107,7 +106,6 @@ def sync(home: Path, projects: int) -> dict[str, float]:
     upstream: Any = MemoryUpstream(projects, changed)
     archives = LocalArchives(home / "archives")
     work = Sync(
-        metadata_filter=MetadataFilter(catalog, read_sidecars(upstream)),
         upstream=upstream,
         scope=MirrorScope(parse_config({})),
         rules="none",

@@ -18,7 +18,6 @@ from dpip.cache.pages.clients import PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.filtered_source import FilteredPages
-from dpip.features.mirror.rules.read_metadata import MetadataFilter
 from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.simple.client.index_client import Fetched, received
 from dpip.simple.model import File, Project
@@ -276,8 +275,7 @@ def test_file_yanked_by_news_stays_yanked_until_a_newer_page(mirror: Mirror) -> 
 
 def test_pages_of_peers_are_filtered(mirror: Mirror) -> None:
     scope = MirrorScope(parse_config({"allow": ["a"], "latest": 1}), fingerprint="r")
-    judging = MetadataFilter(mirror.catalog, mirror.files().metadata_of)
-    selected = FilteredPages(mirror.index, lambda: scope, mirror.catalog, judging)
+    selected = FilteredPages(mirror.index, lambda: scope, mirror.catalog)
     pages = mirror.pages(through=selected)
     files = tuple(File(f"a-{n}.0.tar.gz", f"http://x.invalid/{n}") for n in (1, 2))
 

@@ -10,7 +10,6 @@ from tests.programs import ROOT
 
 from dpip import settings
 from dpip.features.mirror.rules.config import KINDS
-from dpip.features.mirror.rules.metadata_rules import FIELDS
 
 PAGES = sorted((ROOT / "docs" / "how-to").glob("*.md"))
 
@@ -24,5 +23,5 @@ def test_settings_are_known(page: Path) -> None:
 
 def test_every_key_of_a_mirror_has_a_row() -> None:
     page = (ROOT / "docs" / "reference" / "mirror.md").read_text("utf-8")
-    for key in (*KINDS, *FIELDS):
+    for key in KINDS:
         assert f"`{key}`" in page, key

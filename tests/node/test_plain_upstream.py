@@ -68,8 +68,8 @@ def test_first_sync_is_complete_and_later_ones_are_incremental(
     catalog.close()
 
 
-def test_rules_read_missing_fields_from_files_or_exclude_them(tmp_path: Path) -> None:
-    mirror.write(tmp_path, {"metadata": {"requires-dist": ["!other*"]}, "latest": 1})
+def test_rules_exclude_files_that_lack_their_field(tmp_path: Path) -> None:
+    mirror.write(tmp_path, {"latest": 1})
     with plain(hashes=True, etag=True) as index:
         index.add("plain", NEW)
         _, covered = sync(tmp_path, index)

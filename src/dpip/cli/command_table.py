@@ -258,6 +258,5 @@ def root_at_address(settings: Settings, archives: Archives, address: str, *, fet
 def filtered_upstream(upstream: ConfiguredIndex, home: Path, catalog: Catalog) -> PageFetcher:
     """Return the pages of upstream as the node would store them, for a command that stores some."""
     from dpip.features.mirror.mirrored_pages import MirroredPages
-    from dpip.features.mirror.rules.read_metadata import read_sidecars
 
-    return MirroredPages(upstream, home, catalog, read_sidecars(upstream))
+    return MirroredPages(upstream, home, catalog)

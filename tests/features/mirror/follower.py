@@ -10,7 +10,6 @@ from typing import Any
 from tests.cache.homes import Mirror
 
 from dpip.features.mirror.rules.config import parse_config
-from dpip.features.mirror.rules.read_metadata import MetadataFilter
 from dpip.features.mirror.rules.scope import MirrorScope, fingerprint
 from dpip.features.mirror.sync.due import RetryDelays
 from dpip.features.mirror.sync.plan import ChangelogSource
@@ -57,7 +56,6 @@ class Follower:
                 queue=self.worklist,
                 archives=m.archives,
                 downloader=m.downloader,
-                metadata_filter=MetadataFilter(m.catalog, m.files().metadata_of),
                 now=m.clock,
                 limits=SyncLimits(max_wait=patience, retry_delays=RetryDelays(first=1), **limits),
             )

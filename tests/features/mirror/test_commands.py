@@ -131,25 +131,10 @@ def test_a_running_node_shows_what_a_sync_changed(tmp_path: Path) -> None:
     assert gone == {"quarantined": 1}
 
 
-def test_metadata_filter_is_set_on_the_command_line(tmp_path: Path) -> None:
-    with upstream() as index:
-        index.add("bound", wheel("bound", "1.0", requires_python=">=3.12"))
-        index.add("bound", wheel("bound", "0.9", requires_python=">=3.8"))
-        words = ["--metadata", "requires-python=3.9", "--metadata", "requires-dist=!evil*"]
-        made = dpip("mirror", "init", "--home", str(tmp_path), "--index-url", index.url, *words)
-        assert made.returncode == 0, made.stderr
-        assert mirror(tmp_path, "sync")[0] == 0
-    with node(tmp_path) as served:
-        page = get(f"{served.simple}bound/")
-        assert [file["filename"] for file in page["files"]] == ["bound-0.9-py3-none-any.whl"]
-
-
-def test_an_invalid_metadata_filter_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "mirror.toml").write_text('[mirror]\nmetadata = { licence = "MIT*" }\n')
+def test_an_unknown_rule_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "mirror.toml").write_text('[mirror]\nmetadata = { license = "MIT*" }\n')
     done = dpip("mirror", "sync", "--home", str(tmp_path))
-    assert (done.returncode, "licence" in done.stderr) == (2, True)
-    done = dpip("mirror", "init", "--home", str(tmp_path), "--metadata", "license")
-    assert (done.returncode, "FIELD=PATTERN" in done.stderr) == (2, True)
+    assert (done.returncode, "unknown key 'metadata'" in done.stderr) == (2, True)
 
 
 def test_a_running_node_applies_new_rules(tmp_path: Path) -> None:

@@ -27,7 +27,6 @@ def test_complete_configuration() -> None:
             "platforms": ["linux"],
             "latest": 2,
             "prereleases": False,
-            "metadata": {"license": "MIT*"},
         }
     )
     assert selection.filters.names.allow == {"small-thing", "zope-*", "django", "flask"}
@@ -86,11 +85,6 @@ def test_upload_times_are_normalized(after: str, kept: bool, fraction: str) -> N
         {"max-size": True},
         {"uploaded-after": "yesterday"},
         {"uploaded-before": "2026-13-01"},
-        {"metadata": {"licence": "MIT"}},
-        {"metadata": {"license": 7}},
-        {"metadata": {"license": []}},
-        {"metadata": {"license": [""]}},
-        {"metadata": {"requires-python": ">=3.8"}},
     ],
 )
 def test_errors_name_the_key(table: dict[str, Any]) -> None:

@@ -79,7 +79,7 @@ class NotAnSdist(UpstreamInvalid):
 
 
 def read_pkg_info(archive: StoredArchive) -> bytes:
-    """Return the PKG-INFO bytes of a source distribution, for metadata rules. Blocks.
+    """Return the PKG-INFO bytes of a source distribution. Blocks.
 
     Its dependencies are often incomplete; the other fields are reliable. Raises NotAnSdist and
     FileUnreadable.

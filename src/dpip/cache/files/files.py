@@ -555,7 +555,7 @@ class Files:
 
     async def _find_metadata(self, key: str, filename: str) -> bytes:
         try:
-            return await self._read_metadata(key, filename, lambda: self._record(key, filename))
+            return await self._read_metadata(key, filename)
         except NotAWheel:
             await self._withdraw_metadata(key, filename)
             raise
@@ -569,14 +569,15 @@ class Files:
         with contextlib.suppress(DiskFull, HomeNotWritable):
             await asyncio.wrap_future(self._catalog.correct_metadata(record, None))
 
-    async def metadata_of(self, record: FileRecord) -> bytes:
-        """Read and store the metadata of a file, even if no page lists it yet.
+    async def any_metadata(self, key: str, filename: str) -> bytes:
+        """Return the metadata of a listed wheel or source distribution.
 
         A source distribution is downloaded for this. Raises FileNotFound, NotAWheel and NotAnSdist.
         """
-        if record.filename.endswith(".whl"):
-            return await self._read_metadata(record.key, record.filename, lambda: record)
+        if filename.endswith(".whl"):
+            return await self.metadata(key, filename)
 
+        record = self._record(key, filename)
         whole = self.whole(record.key, record.filename)
         stored = whole.archive if whole else await self._rebuild(record)
         body = await asyncio.to_thread(
@@ -585,23 +586,11 @@ class Files:
         await self._store_metadata(record.key, body)
         return body
 
-    async def any_metadata(self, key: str, filename: str) -> bytes:
-        """Return the metadata of a listed wheel or source distribution."""
-        if filename.endswith(".whl"):
-            return await self.metadata(key, filename)
-        return await self.metadata_of(self._record(key, filename))
-
-    async def _read_metadata(
-        self, key: str, filename: str, record: Callable[[], FileRecord]
-    ) -> bytes:
-        """Return the metadata of a wheel, and store it.
-
-        `record` is called only if it is needed, because it raises for a stored wheel that no page
-        lists.
-        """
+    async def _read_metadata(self, key: str, filename: str) -> bytes:
+        """Return the metadata of a wheel, and store it. A stored wheel need not be on any page."""
         whole = self.whole(key, filename)
         if whole is None:
-            body = await self._fetch_metadata(record())
+            body = await self._fetch_metadata(self._record(key, filename))
             await self._store_metadata(key, body)
             return body
         stored = self._catalog.metadata(key)
@@ -610,14 +599,14 @@ class Files:
         except FileUnreadable:
             # If the wheel is in a bucket that is down, its index can stand in. The result is not
             # compared with the wheel, and so does not count as verified.
-            if whole.archive.path is not None or "://" not in record().url:
+            if whole.archive.path is not None or "://" not in self._record(key, filename).url:
                 raise
-            return stored or await self._fetch_metadata(record())
+            return stored or await self._fetch_metadata(self._record(key, filename))
         except NotAWheel:
             # The page promises a metadata file, and installers fail if it is missing.
             sidecar = stored or None
-            if sidecar is None and record().sidecar:
-                sidecar = await self._fetch_sidecar(record())
+            if sidecar is None and self._record(key, filename).sidecar:
+                sidecar = await self._fetch_sidecar(self._record(key, filename))
             if sidecar is None:
                 raise
             body = sidecar
@@ -626,7 +615,9 @@ class Files:
         elif stored != body:
             # Otherwise resolvers would go on choosing dependencies that the wheel does not have.
             log.warning("%s: the index serves other metadata than the wheel contains", filename)
-            await asyncio.wrap_future(self._catalog.correct_metadata(record(), body))
+            await asyncio.wrap_future(
+                self._catalog.correct_metadata(self._record(key, filename), body)
+            )
         self._mark_verified(key)
         return body
 

@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
@@ -116,13 +115,6 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
     )
     init.add_argument("--no-deps", action="store_true", help="Exclude dependencies")
     init.add_argument(
-        "--metadata",
-        action="append",
-        default=[],
-        metavar="FIELD=PATTERN",
-        help='Include releases by metadata, such as "license=MIT*"; FIELD=!PATTERN excludes them',
-    )
-    init.add_argument(
         "--latest", type=int, metavar="N", help="Include only the newest N releases of a project"
     )
     init.add_argument("--no-prereleases", action="store_true", help="Exclude pre-releases")
@@ -163,7 +155,6 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         "max-size": args.max_size,
         "uploaded-after": args.uploaded_after,
         "uploaded-before": args.uploaded_before,
-        "metadata": _by_field(args.metadata),
         "publish": args.publish,
     }
     # A zero stays, so that it is refused.
@@ -192,19 +183,6 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     sys.stdout.write(f"{path}\n")
     print_summary("Wrote the rules of the mirror; `dpip mirror sync` fills it")
     return 0
-
-
-def _by_field(given: list[str]) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
-    for text in given:
-        field, equals, pattern = text.partition("=")
-        if not equals:
-            raise UsageError(
-                f"invalid value for --metadata: {text!r}",
-                hint="use FIELD=PATTERN, such as license=MIT*",
-            )
-        found.setdefault(field, []).append(pattern)
-    return found
 
 
 def _absolute(path: str) -> str:

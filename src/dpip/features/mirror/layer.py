@@ -37,7 +37,7 @@ class MirrorLayer(UpstreamLayer, Explainer):
     def with_pages(self, pages: PageFetcher) -> PageFetcher:
         """Return pages without the files that the rules exclude."""
         core = self._core
-        return MirroredPages(pages, core.settings.home, core.stored.catalog, core.files.metadata_of)
+        return MirroredPages(pages, core.settings.home, core.stored.catalog)
 
     async def excluded(self, name: str) -> Refusal | None:
         """Return the rule of a mirror that excludes a project, or most of its missing files."""

@@ -17,7 +17,6 @@ from dpip.features.mirror.rules.filtered_source import (
     has_rules,
     validators_under_rules,
 )
-from dpip.features.mirror.rules.read_metadata import MetadataFilter
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.home import Home
 
@@ -26,7 +25,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.cache.protocols import PageFetcher
-    from dpip.features.mirror.rules.read_metadata import ReadMetadata
     from dpip.simple.client import Fetched
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
@@ -36,17 +34,12 @@ log = logging.getLogger(__name__)
 
 
 class MirroredPages:
-    """A PageFetcher: `upstream`, filtered if the home has rules, which may need metadata."""
+    """A PageFetcher: `upstream`, filtered if the home has rules."""
 
-    def __init__(
-        self, upstream: PageFetcher, home: Path, catalog: Catalog, read_metadata: ReadMetadata
-    ) -> None:
+    def __init__(self, upstream: PageFetcher, home: Path, catalog: Catalog) -> None:
         self._upstream = upstream
-        self._home = home
         self._rules_file = Home(home).mirror_config
-        self._catalog = catalog
-        self._read_metadata = read_metadata
-        self._selected: FilteredPages | None = None
+        self._filtered = FilteredPages(upstream, LiveScope(home, SyncQueue(catalog)), catalog)
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page. Raises UsageError for invalid rules."""
@@ -80,11 +73,4 @@ class MirroredPages:
     def _source(self) -> PageFetcher:
         if not self._rules_file.is_file():
             return self._upstream
-        if self._selected is None:
-            self._selected = self._select()
-        return self._selected
-
-    def _select(self) -> FilteredPages:
-        scope = LiveScope(self._home, SyncQueue(self._catalog))
-        judging = MetadataFilter(self._catalog, self._read_metadata)
-        return FilteredPages(self._upstream, scope, self._catalog, judging)
+        return self._filtered

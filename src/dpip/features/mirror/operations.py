@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.http.pip_config import connection_settings
 from dpip.features.mirror import mirror
-from dpip.features.mirror.rules.read_metadata import MetadataFilter
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.mirror.sync.sync import Sync, SyncLimits
 
@@ -32,7 +31,6 @@ class NodeSync:
         self._index = core.index
         self._pages = core.pages
         self._downloader = core.downloader
-        self._files = core.files
         self._traffic = core.traffic
         self._followed = followed
         self.questions: Operations = {"upstream": self.upstream}
@@ -91,7 +89,6 @@ class NodeSync:
             queue=queue,
             archives=self._stored.contents.files,
             downloader=self._downloader,
-            metadata_filter=MetadataFilter(catalog, self._files.metadata_of),
             now=time.time,
             limits=limits,
             owner_only=self._stored.owner_files,

@@ -14,7 +14,6 @@ max-size = "100MB"
 uploaded-after = "2024-01-01T00:00:00Z"   # also: uploaded-before
 status = ["active", "deprecated"]
 changelog = true                  # follow upstream's changelog where it has one
-metadata = { license = "MIT*" }   # rules over core metadata, see `metadata_rules`
 publish = "self"                  # the key under which each sync publishes its changes
 """
 
@@ -45,7 +44,6 @@ from dpip.features.mirror.rules.filters import (
     no_sdists,
     uploaded_between,
 )
-from dpip.features.mirror.rules.metadata_rules import MetadataRules, parse_rules
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -69,7 +67,6 @@ KINDS: dict[str, type | tuple[type, ...]] = {
     "uploaded-after": str,
     "uploaded-before": str,
     "status": list,
-    "metadata": dict,
     "changelog": bool,
     "publish": str,
 }
@@ -80,7 +77,6 @@ class MirrorConfig:
     """Configuration of a mirror.
 
     With `with_dependencies`, the dependencies of the requirements `roots` are mirrored too.
-    `metadata` are rules over the core metadata of releases.
     """
 
     filters: Filters
@@ -88,7 +84,6 @@ class MirrorConfig:
     with_dependencies: bool = False
     pythons: tuple[str, ...] = ()
     platforms: tuple[str, ...] = ()
-    metadata: MetadataRules | None = None
     changelog: bool = True
     publish: str = ""
 
@@ -125,7 +120,6 @@ def parse_config(
         with_dependencies=table.get("with-dependencies", False),
         pythons=tuple(table.get("pythons", ())),
         platforms=tuple(table.get("platforms", ())),
-        metadata=parse_rules(table.get("metadata", {})),
         changelog=table.get("changelog", True),
         publish=table.get("publish", ""),
     )

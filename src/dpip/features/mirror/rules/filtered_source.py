@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from dpip.cache.protocols import PageFetcher
-    from dpip.features.mirror.rules.read_metadata import MetadataFilter
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.simple.client import Fetched
     from dpip.simple.page import Validators
@@ -51,49 +50,40 @@ class FilteredPages:
     """A PageFetcher that filters another one; its project list is that of the stored pages.
 
     `scope` is called for each page, so that the rules can change while a node is running.
-    `metadata_filter` applies rules over metadata.
     """
 
     def __init__(
-        self,
-        upstream: PageFetcher,
-        scope: Callable[[], MirrorScope],
-        catalog: Catalog,
-        metadata_filter: MetadataFilter,
+        self, upstream: PageFetcher, scope: Callable[[], MirrorScope], catalog: Catalog
     ) -> None:
         self._upstream = upstream
         self._scope = scope
         self._catalog = catalog
-        self._metadata_filter = metadata_filter
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page without the excluded files."""
         scope = self._scope()
         _require_kept(scope, name)
         fetched = await self._upstream.fetch(name, validators_under_rules(known, scope.fingerprint))
-        return await self._filter(scope, name, fetched)
+        return self._filter(scope, name, fetched)
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
         """Return a page from another source without the excluded files."""
         scope = self._scope()
         _require_kept(scope, name)
-        return await self._filter(scope, name, fetched)
+        return self._filter(scope, name, fetched)
 
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page was filtered by the current rules."""
         return (etag or "").startswith(f"{_MARK}{self._scope().fingerprint} ")
 
-    async def _filter(self, scope: MirrorScope, name: str, fetched: Fetched) -> Fetched:
+    def _filter(self, scope: MirrorScope, name: str, fetched: Fetched) -> Fetched:
         validators = fetched.validators
         if scope.fingerprint:
             etag = f"{_MARK}{scope.fingerprint} {validators.etag or ''}"
             fetched = replace(fetched, validators=replace(validators, etag=etag))
         if fetched.project is None:
             return fetched
-        page = replace(fetched.project, name=name)
-        project, left_out = scope.filter_page(
-            page, await self._metadata_filter.excluded_releases(scope, page)
-        )
+        project, left_out = scope.filter_page(replace(fetched.project, name=name))
         return replace(fetched, project=project, left_out=left_out)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:

@@ -11,9 +11,7 @@ from __future__ import annotations
 
 import fnmatch
 import re
-from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Protocol
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -26,7 +24,7 @@ from packaging.utils import (
 from packaging.version import InvalidVersion, Version
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from packaging.tags import Tag
 
@@ -36,11 +34,8 @@ if TYPE_CHECKING:
 Excluded = dict[str, str]
 """File name to the reason why it is excluded."""
 
-ExcludedReleases = Mapping[Version, str]
-"""Releases excluded by metadata rules, with the reason."""
 
 NO_TAGS: frozenset[Tag] = frozenset()
-NO_RELEASES: ExcludedReleases = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,31 +212,18 @@ class Filters:
     rules: tuple[Rule, ...] = ()
     latest: LatestRule | None = None
 
-    def excludes(self, project: Project, releases: ExcludedReleases = NO_RELEASES) -> Excluded:
+    def excludes(self, project: Project) -> Excluded:
         """Return every file of the project that is excluded, with a reason."""
-        files = [parse(file) for file in project.files]
-        excluded = self._by_rules(project, files)
-        for parsed in files:
-            if parsed.version is not None and parsed.version in releases:
-                excluded.setdefault(parsed.file.filename, releases[parsed.version])
-        if self.latest is not None:
-            left = [parsed for parsed in files if parsed.file.filename not in excluded]
-            excluded |= self.latest.excludes(project, left)
-        return excluded
-
-    def candidates(self, project: Project) -> list[ParsedFile]:
-        """Return the files that no rule excludes, without metadata rules and `latest`."""
-        files = [parse(file) for file in project.files]
-        excluded = self._by_rules(project, files)
-        return [parsed for parsed in files if parsed.file.filename not in excluded]
-
-    def _by_rules(self, project: Project, files: Sequence[ParsedFile]) -> Excluded:
         reason = self.names.excludes(project.name)
         if reason is not None:
             return {file.filename: reason for file in project.files}
+        files = [parse(file) for file in project.files]
         excluded: Excluded = {}
         for rule in self.rules:
             excluded = {**rule.excludes(project, files), **excluded}
+        if self.latest is not None:
+            left = [parsed for parsed in files if parsed.file.filename not in excluded]
+            excluded |= self.latest.excludes(project, left)
         return excluded
 
 
@@ -312,12 +294,12 @@ def for_pythons(versions: Iterable[str]) -> Callable[[ParsedFile], str | None]:
 
 
 def _installable(parsed: ParsedFile, major: int, minor: int) -> bool:
-    if not python_allows(parsed.file.requires_python, major, minor):
+    if not _python_allows(parsed.file.requires_python, major, minor):
         return False
     return not parsed.tags or any(_tag_fits(tag, major, minor) for tag in parsed.tags)
 
 
-def python_allows(requires_python: str | None, major: int, minor: int) -> bool:
+def _python_allows(requires_python: str | None, major: int, minor: int) -> bool:
     """Return whether a patch release of a Python is allowed; an invalid bound allows all."""
     if not requires_python:
         return True

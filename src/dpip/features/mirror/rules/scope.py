@@ -8,11 +8,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from dpip.features.mirror.rules.filters import NO_RELEASES, NameRule
+from dpip.features.mirror.rules.filters import NameRule
 
 if TYPE_CHECKING:
     from dpip.features.mirror.rules.config import MirrorConfig
-    from dpip.features.mirror.rules.filters import Excluded, ExcludedReleases, Filters, ParsedFile
+    from dpip.features.mirror.rules.filters import Excluded, Filters
     from dpip.simple.model import Project
 
 Closure = Mapping[str, frozenset[str]]
@@ -55,36 +55,22 @@ class MirrorScope:
         names = self.config.filters.names.exact
         return None if names is None else names | self.closure.keys()
 
-    def excluded_files(
-        self, project: Project, releases: ExcludedReleases = NO_RELEASES
-    ) -> Excluded:
+    def excluded_files(self, project: Project) -> Excluded:
         """Return the excluded files of a page, with reasons."""
         reason = self.excludes(project.name)
         if reason is not None:
             return {file.filename: reason for file in project.files}
         chosen = self.closure.get(project.name, frozenset())
-        excluded = self._filters.excludes(project, releases)
+        excluded = self._filters.excludes(project)
         return {name: why for name, why in excluded.items() if name not in chosen}
 
-    def filter_page(
-        self, project: Project, releases: ExcludedReleases = NO_RELEASES
-    ) -> tuple[Project, Excluded]:
-        """Return the filtered page, and the excluded files.
-
-        `releases` are those that metadata rules exclude, see `read_metadata.py`.
-        """
-        left_out = self.excluded_files(project, releases)
+    def filter_page(self, project: Project) -> tuple[Project, Excluded]:
+        """Return the filtered page, and the excluded files."""
+        left_out = self.excluded_files(project)
         if not left_out:
             return project, left_out
         kept = tuple(file for file in project.files if file.filename not in left_out)
         return replace(project, files=kept), left_out
-
-    def metadata_candidates(self, project: Project) -> list[ParsedFile]:
-        """Return the files of a page whose metadata must be checked."""
-        if self.config.metadata is None or self.excludes(project.name) is not None:
-            return []
-        chosen = self.closure.get(project.name, frozenset())
-        return [p for p in self._filters.candidates(project) if p.file.filename not in chosen]
 
     @property
     def _filters(self) -> Filters:

@@ -10,7 +10,6 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from dpip.cache.pages.storing import store_page
-from dpip.features.mirror.rules.read_metadata import known_exclusions
 from dpip.simple.client import Fetched
 from dpip.simple.page import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -47,7 +46,7 @@ async def _project(
     record, page = catalog.page_record(name), catalog.project(name)
     if record is None or page is None:
         return False
-    project, left_out = scope.filter_page(page, known_exclusions(catalog, scope, page))
+    project, left_out = scope.filter_page(page)
     if left_out:
         fetched = Fetched(project, Validators(sender=record.sender), left_out)
         await store_page(catalog, name, fetched, now=now)

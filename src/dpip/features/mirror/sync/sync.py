@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.protocols import PageFetcher
-    from dpip.features.mirror.rules.read_metadata import MetadataFilter
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
     from dpip.features.mirror.sync.plan import FindChangelog
@@ -89,7 +88,7 @@ class Sync:
     """Syncs with one upstream. `now` returns seconds since the epoch.
 
     `rules` is the fingerprint of the scope. `is_own` returns whether a project may come from this
-    upstream (private ones may not). `metadata_filter` applies metadata rules. `changelog` finds
+    upstream (private ones may not). `changelog` finds
     upstream's changelog.
 
     `origin` is the index itself, without peers and followed indexes. A stored file that is
@@ -108,7 +107,6 @@ class Sync:
         queue: SyncQueue,
         archives: ArchiveStore,
         downloader: Downloader,
-        metadata_filter: MetadataFilter,
         now: Callable[[], float],
         changelog: FindChangelog | None = None,
         limits: SyncLimits | None = None,
@@ -117,7 +115,7 @@ class Sync:
     ) -> None:
         self._owner_only = owner_only
         self._origin = origin
-        self._upstream = FilteredPages(upstream, lambda: scope, catalog, metadata_filter)
+        self._upstream = FilteredPages(upstream, lambda: scope, catalog)
         self._catalog = catalog
         self._queue = queue
         self._archives = archives

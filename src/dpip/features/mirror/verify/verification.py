@@ -15,7 +15,6 @@ from dpip.base.errors import DpipError
 from dpip.cache.configured import ConfiguredIndex
 from dpip.features.mirror import mirror
 from dpip.features.mirror.rules.filtered_source import FilteredPages
-from dpip.features.mirror.rules.read_metadata import MetadataFilter, read_sidecars
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.mirror.verify.differences import differences
@@ -150,9 +149,7 @@ class _Comparison:
         self._slots = asyncio.Semaphore(AT_ONCE)
         if self._whole:
             scope = mirror.LiveScope(settings.home, SyncQueue(catalog))
-            self._pages = FilteredPages(
-                upstream, scope, catalog, MetadataFilter(catalog, read_sidecars(upstream))
-            )
+            self._pages = FilteredPages(upstream, scope, catalog)
 
     async def run(self) -> None:
         """Compare projects in parallel, and add the results to the report."""
