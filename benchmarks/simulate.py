@@ -100,7 +100,7 @@ def sync(home: Path, projects: int) -> dict[str, float]:
     """Follow an upstream in which some projects changed, then read the changes."""
     catalog = Catalog(home / "cache.db")
     worklist = SyncQueue(catalog)
-    worklist.set_mark(RULES, "none").result()
+    worklist.set_mark(RULES, "").result()
     count = min(CHANGES, projects // 2)
     changed = frozenset(random.Random(2).sample(range(projects), count))
     upstream: Any = MemoryUpstream(projects, changed)
@@ -108,7 +108,6 @@ def sync(home: Path, projects: int) -> dict[str, float]:
     work = Sync(
         upstream=upstream,
         scope=MirrorScope(parse_config({})),
-        rules="none",
         is_own=lambda _: True,
         catalog=catalog,
         queue=worklist,

@@ -40,7 +40,7 @@ def test_first_sync_is_complete_and_later_ones_are_incremental(
     mirror.write(tmp_path, {})
     with plain(hashes=hashes, etag=etag) as index:
         done, covered = sync(tmp_path, index)
-        assert (done.read, done.files, done.problems) == ("root list", 3, [])
+        assert (done.files, done.problems) == (3, [])
         assert covered.complete, covered
         files = index.count("/packages/")
         done, covered = sync(tmp_path, index)

@@ -20,7 +20,6 @@ import re
 import tarfile
 import threading
 import time
-import xmlrpc.client
 import zipfile
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
@@ -170,12 +169,6 @@ class Switches:
     """Seconds between pieces of 64 kB of a file."""
     credentials: tuple[str, str] | None = None
     absolute_urls: bool = False
-    changelog: list[tuple[Any, ...]] | None = None
-    """Events of the changelog (name, version, time, action, serial), or None if there is none."""
-    changelog_page: int = 50_000
-    """Events per response."""
-    changelog_answer: bytes | None = None
-    """Sent instead of XML-RPC responses."""
     metadata_lies: bool = False
     """Metadata files do not match their hash."""
 
@@ -343,26 +336,6 @@ class IndexHandler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         self.answer()
-
-    def do_POST(self) -> None:
-        switches = self.fixture.switches
-        asked = self.rfile.read(int(self.headers["Content-Length"]))
-        headers = {key.lower(): value for key, value in self.headers.items()}
-        self.fixture.requests.append(Seen("POST", self.path, headers))
-        if switches.changelog_answer is not None:
-            return self.send(200, "text/xml", switches.changelog_answer)
-        if switches.changelog is None or self.path != "/pypi":
-            return self.send(405, "text/plain", b"no XML-RPC here")
-        params, method = xmlrpc.client.loads(asked)
-        newest = max((event[4] for event in switches.changelog), default=0)
-        found: Any = newest
-        if method == "list_packages_with_serial":
-            found = {event[0]: event[4] for event in switches.changelog}
-        if method == "changelog_since_serial":
-            after = [event for event in switches.changelog if event[4] > params[0]]
-            found = after[: switches.changelog_page]
-        body = xmlrpc.client.dumps((found,), methodresponse=True, allow_none=True)
-        return self.send(200, "text/xml", body.encode())
 
     def answer(self) -> None:
         fixture, switches = self.fixture, self.fixture.switches

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.settings import Settings
-    from dpip.simple.client import Changelog, FileStream, PageExchange, Range
+    from dpip.simple.client import FileStream, PageExchange, Range
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
 
@@ -192,10 +192,6 @@ class ConfiguredIndex:
         """Stream the root list."""
         async for entry in (await self.client()).projects():
             yield entry
-
-    async def changelog(self) -> Changelog | None:
-        """Return a client for the changelog of upstream, if it may have one."""
-        return (await self.client()).changelog()
 
     @contextlib.asynccontextmanager
     async def open_file(

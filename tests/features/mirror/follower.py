@@ -12,7 +12,6 @@ from tests.cache.homes import Mirror
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.scope import MirrorScope, fingerprint
 from dpip.features.mirror.sync.due import RetryDelays
-from dpip.features.mirror.sync.plan import ChangelogSource
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.mirror.sync.sync import Sync, SyncLimits, SyncRound
 
@@ -35,22 +34,16 @@ class Follower:
         closure: dict[str, frozenset[str]] | None = None,
         own: Callable[[str], bool] = lambda _: True,
         patience: float = 0.0,
-        changelog: ChangelogSource | None = None,
         **limits: Any,
     ) -> SyncRound:
         m = self.mirror
-
-        async def find() -> ChangelogSource | None:
-            return changelog
 
         async def run() -> SyncRound:
             rules = fingerprint(table, (), closure or {})
             scope = MirrorScope(parse_config(table), closure or {}, rules)
             work = Sync(
                 upstream=m.index,
-                changelog=find,
                 scope=scope,
-                rules=rules,
                 is_own=own,
                 catalog=m.catalog,
                 queue=self.worklist,

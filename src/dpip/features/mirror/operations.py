@@ -77,13 +77,9 @@ class NodeSync:
         # The sync applies the rules itself, so it asks for pages that they have not filtered.
         queue, pages = SyncQueue(catalog), self._followed.with_pages(self._pages.nearest)
         scope = mirror.scope_of(configured, queue)
-        is_only_source = not self._followed.is_active
         return Sync(
             upstream=pages,
-            # Upstream's changelog does not cover followed indexes.
-            changelog=upstream.changelog if scope.config.changelog and is_only_source else None,
             scope=scope,
-            rules=scope.fingerprint,
             is_own=lambda name: not self._index.is_private(name),
             catalog=catalog,
             queue=queue,

@@ -1,10 +1,9 @@
 """Client for package indexes. Importing it loads aiohttp.
 
-`IndexClient` fetches project pages, the project list and files, and has the index's `Changelog`.
+`IndexClient` fetches project pages, the project list and files.
 `ask` and `body` send any other request to an index, and raise the same errors.
 """
 
-from dpip.simple.client.changelog import Changelog, ChangelogEvent
 from dpip.simple.client.index_client import (
     ACCEPT,
     QUICK,
@@ -26,8 +25,6 @@ __all__ = [
     "ACCEPT",
     "QUICK",
     "TEMPORARY_STATUSES",
-    "Changelog",
-    "ChangelogEvent",
     "Fetched",
     "FileStream",
     "IndexClient",

@@ -47,7 +47,6 @@ from dpip.base.http.urls import (
     redirected,
     without_credentials,
 )
-from dpip.simple.client.changelog import Changelog, changelog_url
 from dpip.simple.client.transport import ask, body
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader, ListReader
 from dpip.simple.model import MEDIA_PREFIX
@@ -394,11 +393,6 @@ class IndexClient:
                     yield entry
             for entry in reader.finish():
                 yield entry
-
-    def changelog(self) -> Changelog | None:
-        """Return a client for the index's changelog, which may not exist."""
-        url = changelog_url(self._root)
-        return Changelog(url, self._transport) if url else None
 
     @contextlib.asynccontextmanager
     async def open_file(

@@ -13,7 +13,6 @@ pythons = ["3.11", "3.12"]
 max-size = "100MB"
 uploaded-after = "2024-01-01T00:00:00Z"   # also: uploaded-before
 status = ["active", "deprecated"]
-changelog = true                  # follow upstream's changelog where it has one
 publish = "self"                  # the key under which each sync publishes its changes
 """
 
@@ -67,7 +66,6 @@ KINDS: dict[str, type | tuple[type, ...]] = {
     "uploaded-after": str,
     "uploaded-before": str,
     "status": list,
-    "changelog": bool,
     "publish": str,
 }
 
@@ -84,7 +82,6 @@ class MirrorConfig:
     with_dependencies: bool = False
     pythons: tuple[str, ...] = ()
     platforms: tuple[str, ...] = ()
-    changelog: bool = True
     publish: str = ""
 
 
@@ -120,7 +117,6 @@ def parse_config(
         with_dependencies=table.get("with-dependencies", False),
         pythons=tuple(table.get("pythons", ())),
         platforms=tuple(table.get("platforms", ())),
-        changelog=table.get("changelog", True),
         publish=table.get("publish", ""),
     )
 

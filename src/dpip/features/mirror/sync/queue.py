@@ -14,7 +14,7 @@ from dpip.features.mirror.sync.due import FollowedProject
 from dpip.simple.model import ProjectEntry
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+    from collections.abc import AsyncIterator, Iterator, Sequence
     from concurrent.futures import Future
 
     from dpip.features.mirror.sync.due import SyncItem
@@ -134,12 +134,6 @@ class SortedProjectList:
             if len(batch) == CHUNK:
                 self._put(batch)
         self._put(batch)
-
-    def set_serials(self, serials: Mapping[str, int]) -> None:
-        """Add serials from another source, by name."""
-        rows = ((serial, name) for name, serial in serials.items())
-        self._rows.executemany("UPDATE listed SET serial=? WHERE name=?", rows)
-        self.newest = max(serials.values(), default=None)
 
     def __iter__(self) -> Iterator[ProjectEntry]:
         with closing(self._rows.execute("SELECT name, serial FROM listed ORDER BY name")) as rows:

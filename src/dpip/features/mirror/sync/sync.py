@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
-    from dpip.features.mirror.sync.plan import FindChangelog
     from dpip.features.mirror.sync.queue import SyncQueue
     from dpip.ipfs.archive import ArchiveStore
     from dpip.simple.client import Fetched
@@ -68,11 +67,9 @@ class SyncLimits:
 class SyncRound:
     """Progress of a sync; `bytes` is the size of downloaded files.
 
-    `from_peers` counts files that came from peers, `bytes_saved` the traffic saved by that. `read`
-    is how changes were found: changelog, project list, or pages.
+    `from_peers` counts files that came from peers, `bytes_saved` the traffic saved by that.
     """
 
-    read: str = ""
     planned: int = 0
     done: int = 0
     failed: int = 0
@@ -87,9 +84,7 @@ class SyncRound:
 class Sync:
     """Syncs with one upstream. `now` returns seconds since the epoch.
 
-    `rules` is the fingerprint of the scope. `is_own` returns whether a project may come from this
-    upstream (private ones may not). `changelog` finds
-    upstream's changelog.
+    `is_own` returns whether a project may come from this upstream (private ones may not).
 
     `origin` is the index itself, without peers and followed indexes. A stored file that is
     `owner_only` joins the mirror only if that index sends it again, because a public page can list
@@ -101,14 +96,12 @@ class Sync:
         *,
         upstream: PageFetcher,
         scope: MirrorScope,
-        rules: str,
         is_own: Callable[[str], bool],
         catalog: Catalog,
         queue: SyncQueue,
         archives: ArchiveStore,
         downloader: Downloader,
         now: Callable[[], float],
-        changelog: FindChangelog | None = None,
         limits: SyncLimits | None = None,
         owner_only: Container[str] = (),
         origin: ConfiguredIndex | None = None,
@@ -126,9 +119,7 @@ class Sync:
         self._files = asyncio.Semaphore(self._limits.workers)
         self._planner = SyncPlanner(
             upstream=upstream,
-            changelog=changelog,
             scope=scope,
-            rules=rules,
             is_own=is_own,
             catalog=catalog,
             queue=queue,
@@ -147,7 +138,7 @@ class Sync:
 
     async def plan(self) -> None:
         """Queue projects that changed upstream, or because of new rules."""
-        self.round.read = await self._planner.run()
+        await self._planner.run()
         self.round.planned = self._queue.counts()["due"]
 
     # Working
