@@ -40,7 +40,6 @@ COLUMNS = (
     "mode",
     "copies",
     "of these by the lying and the slow node",
-    "full pages",
     "last node, s",
     "sent by nodes, MB",
     "idle: all, B/s",
@@ -102,7 +101,6 @@ def measure(count: int, mode: str, args: argparse.Namespace) -> list[str]:
         return [
             *(str(count), mode, f"{copies:.2f}"),
             f"{copies * by_faulty / lab.index.file_bytes:.2f}" if has_faults else "",
-            f"{lab.index.full_pages / args.files:.2f}",
             f"{time.monotonic() - started:.1f}",
             f"{(sum(map(Machine.sent_bytes, machines)) - sent) / 1e6:.0f}",
             *at_rest,

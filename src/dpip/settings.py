@@ -216,7 +216,7 @@ class Settings(NamedTuple):
     cluster: Cluster = ""
     """Share public files with the nodes behind a DNS name, or with all that use one node's URL."""
     cluster_secret: ClusterSecret = ""
-    """Peers with this secret are trusted to pass on pages; `lan` and `cluster` admit no others."""
+    """With this secret, `lan` and `cluster` admit only nodes that have it too."""
     peer_port: Port = 4749
     """Port for the peers of `lan` and `cluster`, on all addresses. If it is taken, a free one."""
     first_contact: TextList = ()

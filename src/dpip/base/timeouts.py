@@ -42,8 +42,6 @@ class Timeouts(NamedTuple):
     # Pages and outages
     stored_page: float = 5.0
     """For upstream to confirm or replace a stored page. Then that page is served as stale."""
-    changed_page: float = 5.0
-    """Further time for a page that is known to have changed: more than `peer_update`."""
     slow_page: float = 1.0
     """For a host to send a page of which a copy is stored. Then the host is probed."""
     last_pages: float = 3.0
@@ -77,9 +75,7 @@ class Timeouts(NamedTuple):
     peer_progress: float = 6.0
     """For a peer to show its rate. Then a slow one is compared with other sources."""
     peer_document: float = 12.0
-    """For a page or a metadata file from peers. Then upstream is asked."""
-    peer_update: float = 2.0
-    """The same for a changed page. With more, a peer could fake an outage and so hide a release."""
+    """For a metadata file from peers. Then upstream is asked."""
     peer_block: float = 5.0
     """For a peer to send a block of a followed index. Then other sources are asked."""
     peer_introduction: float = 5.0

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.settings import Settings
-    from dpip.simple.client import FileStream, PageExchange, Range
+    from dpip.simple.client import FileStream, Range
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
 
@@ -134,10 +134,8 @@ class ConfiguredIndex:
                 await self._asked
         await self._pool.aclose()
 
-    async def fetch(
-        self, name: str, known: Validators | None = None, peers: PageExchange | None = None
-    ) -> Fetched:
-        """Return a page, or that it is not modified. Its body may come from `peers`."""
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a page, or that it is not modified."""
         if self.is_offline:
             raise UpstreamUnavailable("the node is offline", retry_after=0)
         # While the index is down, requests do not wait for pages that are stored.
@@ -146,7 +144,7 @@ class ConfiguredIndex:
             client = await self.client()
             await self.health.fail_if_absent()
             try:
-                return await client.fetch(name, known, insist=insist, peers=peers)
+                return await client.fetch(name, known, insist=insist)
             except AccessDenied as error:
                 # Indexes on object stores answer 403 for the names that they lack.
                 if known is not None or error.status != 403:
@@ -180,13 +178,6 @@ class ConfiguredIndex:
     def is_unverified(self) -> bool:
         """Whether the node is known to accept any TLS certificate of the index."""
         return (identity := self.identity()) is not None and not identity.is_verified
-
-    def has_changed(self, name: str) -> bool:
-        """Return whether upstream has announced a new page that has not arrived yet."""
-        asked = self._asked
-        if asked is None or not asked.done() or _failed(asked):
-            return False
-        return name in asked.result().changed
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""

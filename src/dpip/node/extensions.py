@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from dpip.base.handlers.responses import Handler
     from dpip.cache.files.files import ShareMetadata
     from dpip.cache.files.sources import BlobSource
-    from dpip.cache.pages.nearest import PageCopies, PagePeers
+    from dpip.cache.pages.nearest import PageCopies
     from dpip.ipfs import Blockstore
     from dpip.node.access.policy import Route, View
     from dpip.node.admin.application import Operations
     from dpip.node.deleted_files import FileNames
     from dpip.node.index import NamedSource, UpstreamLayer
     from dpip.node.monitoring.refusals import Explainer
-    from dpip.node.pages import RemoteFiles
+    from dpip.node.pages import Peers, RemoteFiles
     from dpip.node.service import Service
     from dpip.settings import Settings
     from dpip.simple.page import PageFilter
@@ -44,14 +44,14 @@ class Extensions:
     """What changes upstream's pages before they are stored, the nearest to upstream first."""
     page_copies: Sequence[PageCopies] = ()
     """Who is asked for a page of upstream before upstream is."""
-    page_peers: PagePeers | None = None
-    """Who may send the body of a page whose headers upstream has sent."""
     page_filters: Sequence[PageFilter] = ()
     """What removes files from a page on its way out."""
 
     # Files
     file_sources: Sequence[BlobSource] = ()
     """Who is asked for a file, in order, before its host is."""
+    peers: Peers | None = None
+    """Who may ask for a file as soon as a page lists it."""
     metadata_peers: ShareMetadata | None = None
     """Who is asked for the metadata of a wheel before its host is."""
     remote_files: Sequence[RemoteFiles] = ()

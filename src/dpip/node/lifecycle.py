@@ -51,7 +51,7 @@ class Node:
         core, index, pages = self.core, self.index, self.pages
         index.named_sources = {source.name: source for source in extensions.page_sources}
         index.layers = extensions.upstream_layers
-        pages.nearest.copies, pages.nearest.peers = extensions.page_copies, extensions.page_peers
+        pages.nearest.copies, pages.peers = extensions.page_copies, extensions.peers
         pages.filters, pages.remote_files = extensions.page_filters, extensions.remote_files
         pages.deleted.rules, pages.deleted.file_names = extensions.rules, extensions.file_names
         pages.apply_layers()

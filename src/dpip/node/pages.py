@@ -51,6 +51,14 @@ class RemoteFiles(Protocol):
         ...
 
 
+class Peers(Protocol):
+    """The other nodes with which this one shares files."""
+
+    async def are_expected(self) -> bool:
+        """Return whether there are any, or may soon be, once new ones had time to answer."""
+        ...
+
+
 class Pages:
     """The PageSource of the node's own index."""
 
@@ -72,18 +80,22 @@ class Pages:
         self.writes = PageWrites(settings.timeouts)
         self.deleted = DeletedFiles(stored, index, self.writes)
         self.rendered = RenderedPages()
+        self.peers: Peers | None = None
         self.nearest = NearestPages(index.upstream)
         client = ConfiguredClient(
             index.upstream,
             self.nearest,
             self._policy,
-            prepare=self.nearest.prepare,
             # A home that was carried across an air gap has the pages of the other side's index.
             takes_any_index=settings.offline and not settings.index_url,
         )
         self.upstream = PageCache(stored.catalog, client, self.writes, settings.timeouts)
         self._of_sources = {DEFAULT_SOURCE: self.upstream}
         self._of_indexes: LRUCache[str, PageCache] = LRUCache(MAX_INDEX_CACHES)
+
+    async def has_peers(self) -> bool:
+        """Return whether there are peers, or any are expected."""
+        return self.peers is not None and await self.peers.are_expected()
 
     def apply_layers(self) -> None:
         """Get upstream's pages and files through the layers of the index, as they are now."""

@@ -167,19 +167,18 @@ class AsyncTransport:
         *,
         data: bytes | None = None,
         raw: bool = False,
-        head: bool = False,
         follow: bool = True,
     ) -> aiohttp.ClientResponse:
-        """Return the response to a GET or HEAD, or to a POST of `data`.
+        """Return the response to a GET, or to a POST of `data`.
 
-        Redirects of the first two are followed unless `follow` is false.
+        Redirects of a GET are followed unless `follow` is false.
         The body is decompressed unless `raw` is set or `headers` has Accept-Encoding. Raises
         PrivateAddress, BadAnswer for an invalid redirect, Unreachable for invalid settings, and the
         errors of aiohttp.
         """
         is_secure = url.startswith("https:")
         for _ in range(MAX_REDIRECTS + 1):
-            response = await self._send_authorized(url, headers, data, raw=raw, head=head)
+            response = await self._send_authorized(url, headers, data, raw=raw)
             target = response.headers.get("Location")
             is_redirect = response.status in REDIRECTS
             may_follow = follow and data is None
@@ -206,10 +205,10 @@ class AsyncTransport:
                 self._settings.tls_context(self._index.geturl())
 
     async def _send_authorized(
-        self, url: str, headers: Mapping[str, str], data: bytes | None, *, raw: bool, head: bool
+        self, url: str, headers: Mapping[str, str], data: bytes | None, *, raw: bool
     ) -> aiohttp.ClientResponse:
         known = self.credentials.find(url)
-        response = await self._send(url, headers, known, data, raw=raw, head=head)
+        response = await self._send(url, headers, known, data, raw=raw)
         if response.status != 401:
             return response
         # Passwords from the keyring go only to the index, not to hosts that it links to.
@@ -222,7 +221,7 @@ class AsyncTransport:
             # The same request would get the same answer.
             return response
         response.release()
-        return await self._send(url, headers, found, data, raw=raw, head=head)
+        return await self._send(url, headers, found, data, raw=raw)
 
     async def _send(
         self,
@@ -232,7 +231,6 @@ class AsyncTransport:
         data: bytes | None,
         *,
         raw: bool,
-        head: bool,
     ) -> aiohttp.ClientResponse:
         """Send one request. Raises PrivateAddress where it leads into our own network."""
         proxy, proxy_headers = self._settings.proxy_for(url)
@@ -257,7 +255,7 @@ class AsyncTransport:
         else:
             # There is no tunnel: the proxy reads the request itself.
             sent |= proxy_headers
-        method = _method(data, head=head)
+        method = "GET" if data is None else "POST"
         # This runs twice at most: `_require_private_index` raises, or turns the check off.
         while True:
             refused: list[str] = []
@@ -315,12 +313,6 @@ async def accepts_connections(url: str, settings: ConnectionSettings, seconds: f
         return False
     writer.close()
     return True
-
-
-def _method(data: bytes | None, *, head: bool) -> str:
-    if head:
-        return "HEAD"
-    return "GET" if data is None else "POST"
 
 
 def _as_written(url: str) -> URL:

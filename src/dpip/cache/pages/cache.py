@@ -301,12 +301,9 @@ class PageCache:
             # Without dpip, `pip install --timeout 60` would wait for a slow index, too.
             await client.health.wait_for(task, None)
             return
-        # The time that it takes to find the first peers is not the index's.
+        # The time that it takes to ask pip which index is upstream is not the index's.
         await client.prepare()
         await client.health.wait_for(task, self._timeouts.stored_page)
-        if not task.done() and client.has_changed(lookup.name):
-            # The index's headers show a new page, and its body is on its way from a peer.
-            await asyncio.wait([task], timeout=self._timeouts.changed_page)
 
     def _on_done(self, lookup: _Lookup, running: _Running) -> None:
         """Forget a finished request, and count it if it has failed."""

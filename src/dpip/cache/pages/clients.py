@@ -8,7 +8,7 @@ from dpip.cache.protocols import is_filtering
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
+    from collections.abc import AsyncIterator, Hashable
 
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.outages import HostHealth
@@ -80,10 +80,6 @@ class PageClient:
         """Return a page, or that it has not changed. Raises the errors of a `PageFetcher`."""
         raise NotImplementedError
 
-    def has_changed(self, name: str) -> bool:  # noqa: ARG002
-        """Return whether the index has announced a new page that has not arrived yet."""
-        return False
-
     def can_use(self, stored: PageContent) -> bool:  # noqa: ARG002
         """Return whether the index would have sent a stored page to this client, too."""
         return True
@@ -137,12 +133,10 @@ class ConfiguredClient(NodeClient):
         source: PageFetcher,
         policy: FreshnessPolicy,
         *,
-        prepare: Callable[[], Awaitable[None]] | None = None,
         takes_any_index: bool = False,
     ) -> None:
         super().__init__(source, policy, index.health)
         self._index = index
-        self._prepare = prepare or index.prepare
         self._takes_any_index = takes_any_index
 
     @property
@@ -152,16 +146,12 @@ class ConfiguredClient(NodeClient):
 
     async def prepare(self) -> None:
         """Wait until the URL of the index is known, or cannot be found."""
-        await self._prepare()
+        await self._index.prepare()
 
     async def fetch(self, name: str, known: Validators | None) -> Fetched:
         """Return a page, or that it has not changed."""
         # The index notes its own health. An error here may also be that of a followed index.
         return await self.source.fetch(name, known)
-
-    def has_changed(self, name: str) -> bool:
-        """Return whether the index has announced a new page that has not arrived yet."""
-        return self._index.has_changed(name)
 
 
 class NoLogin:

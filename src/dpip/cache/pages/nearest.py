@@ -1,4 +1,4 @@
-"""Upstream's pages from the nearest who has them: the team's node, a peer, or upstream itself."""
+"""Upstream's pages from the nearest who has them: the team's node, or upstream itself."""
 
 from __future__ import annotations
 
@@ -11,12 +11,14 @@ from dpip.simple.client import Fetched, decoded, received
 from dpip.simple.repository import UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
     from dpip.cache.configured import ConfiguredIndex
-    from dpip.simple.client import PageExchange
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import PageResponse, Validators
+
+    AskIndex = Callable[[str, Validators | None], Awaitable[Fetched]]
+    """Asks upstream for the page of a name: as the node itself, or as a tool."""
 
 
 class PageCopies(Protocol):
@@ -27,42 +29,18 @@ class PageCopies(Protocol):
         ...
 
 
-class PagePeers(Protocol):
-    """The peers that pass on pages."""
-
-    async def if_connected(self) -> PageExchange | None:
-        """Return the exchange with them, once they had time to answer; None if there are none."""
-        ...
-
-
-class AskIndex(Protocol):
-    """Sends a request to upstream: in the node's own name, or in that of a tool."""
-
-    async def __call__(
-        self, name: str, known: Validators | None, peers: PageExchange | None, /
-    ) -> Fetched:
-        """Return a page, whose body may come from `peers`."""
-        ...
-
-
 class NearestPages:
     """The PageFetcher of upstream."""
 
     def __init__(self, index: ConfiguredIndex) -> None:
         self._index = index
         self.copies: Sequence[PageCopies] = ()
-        self.peers: PagePeers | None = None
-
-    async def prepare(self) -> None:
-        """Wait for the URL of upstream, and for the first peers."""
-        await self._index.prepare()
-        await self._exchange()
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page, or that it has not changed."""
         if self._index.is_offline:
             raise UpstreamUnavailable("the node is offline", retry_after=0)
-        await self.prepare()
+        await self._index.prepare()
         fetched = await self.fetch_with(self._index.fetch, name, known, takes_copy=True)
         if fetched.project is None and fetched.response is not None and fetched.is_modified:
             # This is the team's copy. The rules of a mirror and followed indexes need a project.
@@ -80,23 +58,16 @@ class NearestPages:
             return copy
         try:
             with self._index.repeating(Probe(name, lambda index: index.fetch(name))):
-                return await ask(name, known, await self._exchange())
+                return await ask(name, known)
         except UpstreamUnavailable:
             # A stale copy is only better than no answer at all.
             if copy is None:
                 raise
             return copy
 
-    async def has_peers(self) -> bool:
-        """Return whether there are peers, or any are expected."""
-        return await self._exchange() is not None
-
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list."""
         return self._index.projects()
-
-    async def _exchange(self) -> PageExchange | None:
-        return await self.peers.if_connected() if self.peers else None
 
     async def _nearer_copy(self, name: str, known: Validators | None) -> Fetched | None:
         if not self.copies:

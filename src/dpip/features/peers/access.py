@@ -40,10 +40,6 @@ class PeerAccess:
         index = self._index
         return not (index.is_private(record.project) or index.private_files.is_private(record.key))
 
-    async def shares_page(self, project: str) -> bool:
-        """Return whether a peer may have upstream's page of a project."""
-        return not self._index.is_private(project) and not self._index.is_restricted()
-
     async def shares_file(self, key: str, filename: str) -> bool:
         """Return whether a peer may have a stored or listed file."""
         try:

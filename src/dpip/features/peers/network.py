@@ -96,6 +96,12 @@ class PeerNetwork:
             self.refresh()
             await self.table.wait_greeted(self.timeouts.peer_greeting, only_new=True)
 
+    async def are_expected(self) -> bool:
+        """Return whether there are peers, or may soon be, once new ones had time to answer."""
+        await self.wait_ready()
+        # With an open peer port, a node that starts a moment later may still find this one.
+        return bool(self.table.known or self.local.port)
+
     async def wait_for_all(self) -> None:
         """Give every known node another chance to answer, because there is no other source."""
         self.refresh()

@@ -18,7 +18,7 @@ PREFIX_LENGTH = 16
 
 
 class ContentKind(enum.StrEnum):
-    """What a request asks for. All but pages have the SHA-256 of a file as their key.
+    """What a request asks for. The key of each is the SHA-256 of a file.
 
     A node that knows only the URL of a file on the public index asks for the FILE, and its BLOCKS,
     by the hash of its `DigestPath`.
@@ -26,7 +26,6 @@ class ContentKind(enum.StrEnum):
 
     FILE = "file"
     METADATA = "metadata"
-    PAGE = "page"
     BLOCKS = "blocks"
     STORED = "stored"
     NAME = "name"

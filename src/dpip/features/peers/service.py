@@ -24,7 +24,7 @@ from dpip.node.access.policy import Access, Route
 from dpip.node.monitoring.refusals import Explainer, Refusal
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
-from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, cluster_sender, forget_senders
+from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 from koinode.signing import key_id
 
 if TYPE_CHECKING:
@@ -77,7 +77,6 @@ class PeersService(Service, Explainer):
         settings, stored = core.settings, core.stored
         self._core = core
         self._config = peer_config(settings, core.index, stored.state, heads)
-        self._cluster_secret = settings.cluster_secret
         # The settings may have changed since the last run. A full disk must not stop the node.
         self._forget_untrusted().exception()
         self.network = PeerNetwork(graph, settings.timeouts)
@@ -108,7 +107,7 @@ class PeersService(Service, Explainer):
             Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: self.koi_node.answer),
             Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: server.answer),
         ]
-        self.live_settings: LiveSettings = {LIVE_SETTINGS: self.apply_settings}
+        self.live_settings: LiveSettings = {LIVE_SETTINGS: self.port.apply}
         self.questions: Operations = {"key": self.key}
         self.changes: Operations = {
             "add_peer": self.add_peer,
@@ -134,23 +133,14 @@ class PeersService(Service, Explainer):
         self._recipes.close()
         await asyncio.to_thread(self.koi_node.close)
 
-    # Trust
-
-    def apply_settings(self, settings: Settings) -> None:
-        """Look for peers again, after one of `LIVE_SETTINGS` has changed."""
-        self.port.apply(settings)
-        self._cluster_secret = settings.cluster_secret
-        self._forget_untrusted()
-
     def _forget_untrusted(self) -> Future[None]:
-        """Delete the pages from a former cluster, and from peers that are no longer trusted."""
-        cluster = cluster_sender(self._cluster_secret) if self._cluster_secret else None
+        """Delete the pages from peers that are no longer trusted."""
 
         def is_trusted(sender: str) -> bool:
             if sender.startswith(PEER_SENDER):
                 return self._config.trust.still_trusts(sender.removeprefix(PEER_SENDER))
             # The team decides about the pages from its node.
-            return sender == cluster or sender.startswith(TEAM_SENDER)
+            return sender.startswith(TEAM_SENDER)
 
         return forget_senders(self._core.stored.catalog, is_trusted)
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.settings import Settings
-    from dpip.simple.client import FileStream, PageExchange, Range
+    from dpip.simple.client import FileStream, Range
     from dpip.simple.page import PageResponse, Validators
 
 LOOKUPS = 8
@@ -92,13 +92,7 @@ class ToolConnections:
                     await stack.enter_async_context(self._host(request).lookups)
             yield
 
-    async def page(
-        self,
-        request: ToolRequest,
-        name: str,
-        known: Validators | None = None,
-        peers: PageExchange | None = None,
-    ) -> PageResponse:
+    async def page(self, request: ToolRequest, known: Validators | None = None) -> PageResponse:
         """Return the host's response, whatever its status, unless that is a temporary error.
 
         Raises IndexFailure for those, and the errors of `IndexClient`.
@@ -106,7 +100,7 @@ class ToolConnections:
         client = self._client(request, IndexClient, {"Accept": request.accept})
         with self.health(request).noting():
             await self.health(request).fail_if_absent()
-            response = await client.page_response(request.url, name, known, peers, follow=False)
+            response = await client.page_response(request.url, known, follow=False)
             if response.status in TEMPORARY_STATUSES:
                 raise IndexFailure(response)
         if not self.has_session(request):

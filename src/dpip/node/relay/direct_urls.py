@@ -44,7 +44,7 @@ class DirectUrls:
     def __init__(self, index: Index, pages: Pages, connections: ToolConnections) -> None:
         self._index = index
         self._catalog = pages.upstream.catalog
-        self._nearest = pages.nearest
+        self._pages = pages
         self._connections = connections
 
     async def usable_copy(self, request: ToolRequest) -> UsableCopy | None:
@@ -103,4 +103,4 @@ class DirectUrls:
             return True
         # It is still arriving: from its URL, unless the node has a team or peers.
         has_team = any(source.url for source in self._index.named_sources.values())
-        return has_team or await self._nearest.has_peers()
+        return has_team or await self._pages.has_peers()

@@ -83,9 +83,7 @@ class RelayedJson:
     async def _relay(self, request: ToolRequest, name: str) -> Response:
         """Return the host's answer, unless it is down or offers what a rule withholds."""
         # The node's own answer is made in any case: that stores what it needs in a later outage.
-        response, own = await asyncio.gather(
-            self._hosts_answer(request, name), self._own_answer(request)
-        )
+        response, own = await asyncio.gather(self._hosts_answer(request), self._own_answer(request))
         has_own = not isinstance(own, DpipError)
         if response is None or (response.status in TEMPORARY_STATUSES and has_own):
             is_outage = True
@@ -97,12 +95,12 @@ class RelayedJson:
             raise own
         return naming_outage(own) if is_outage else own
 
-    async def _hosts_answer(self, request: ToolRequest, name: str) -> PageResponse | None:
+    async def _hosts_answer(self, request: ToolRequest) -> PageResponse | None:
         """Return the host's response; None if it is down."""
         health = self._connections.health(request)
         if self._index.upstream.is_offline or health.is_silent(patient=True):
             return None
-        asking = asyncio.create_task(self._connections.page(request, name))
+        asking = asyncio.create_task(self._connections.page(request))
         try:
             await health.wait_for(asking, None)
             return asking.result() if asking.done() else None

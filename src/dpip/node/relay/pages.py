@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
-    from dpip.simple.client import Fetched, PageExchange
+    from dpip.simple.client import Fetched
     from dpip.simple.page import Page, PageContent, PageResponse, Validators
     from dpip.store.catalog.file_records import FileRecord
 
@@ -108,14 +108,12 @@ class ToolClient(PageClient):
     async def fetch(self, name: str, known: Validators | None) -> Fetched:
         """Return a page that is not decoded. Raises IndexRefusal and IndexFailure, too."""
         if self._nearest is None:
-            return await self._ask(name, known, None)
+            return await self._ask(name, known)
         takes_copy = self._is_usual_url and self._request.accepts_json
         return await self._nearest.fetch_with(self._ask, name, known, takes_copy=takes_copy)
 
-    async def _ask(
-        self, name: str, known: Validators | None, peers: PageExchange | None
-    ) -> Fetched:
-        response = await self._connections.page(self._request, name, known, peers)
+    async def _ask(self, name: str, known: Validators | None) -> Fetched:
+        response = await self._connections.page(self._request, known)
         if response.status != 200 and not (response.status == 304 and known):
             raise IndexRefusal(name, response, denies_unknown_names=self._denies_unknown_names)
         return received(response, known, self.index_url)
@@ -279,7 +277,7 @@ class RelayedPages:
         if self._index_url(request, address) != OWN_INDEX:
             # `files.py` takes the files of a postponed page for those of the node's own index.
             return False
-        if await self._pages.nearest.has_peers():
+        if await self._pages.has_peers():
             # Peers get only the files that a stored page lists.
             return False
         # Rules judge a file by its page, or by how that has changed.

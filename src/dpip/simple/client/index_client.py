@@ -5,16 +5,11 @@ what it has, an ETag or a date, and passes them back as `known`.
 
 **Pages.** `page_response` returns whatever the index answers, which the relay passes on to a tool.
 `fetch` adds what the node needs for its own index: errors for statuses, retries, and decoding.
-The answer to a request with `known` is "not modified" in three cases:
+The answer to a request with `known` is "not modified" in two cases:
 
 1. The index says so, with 304.
 2. The index has no validators at all, and sends the same bytes again. Such a page gets an ETag that
    is made up here, from its hash.
-3. The caller's copy is from a cluster of peers, and the index's headers still name that version.
-
-**Pages from peers.** A page can have megabytes, its headers never. So with peers the index is asked
-with HEAD which version is current, and a peer for the body of that version. Whatever goes wrong
-with the peer, the index is asked for the body after all.
 
 **Files** are read exactly as they are sent, because their hash is that of these bytes. A download
 can be resumed, and small ranges can be read without one.
@@ -24,14 +19,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gzip
 import hashlib
 import http.client
-import io
 import re
-import zlib
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec import structs
 
@@ -81,8 +73,6 @@ TEMPORARY_STATUSES = frozenset(
 )
 """Status codes of temporary errors. Those from 520 on are Cloudflare's, for a failing origin."""
 
-_GZIP = {"Accept-Encoding": "gzip"}
-"""Keeps a page compressed, for peers: PyPI's ETag is a hash of the compressed bytes."""
 _OWN_ETAG = 'W/"dpip-'
 """The start of an ETag that was made up here, for a page without validators."""
 _CONTENT_RANGE = re.compile(r"bytes (\d+)-(\d+)/(\d+|\*)")
@@ -135,41 +125,6 @@ class Range:
     size: int | None
 
 
-class PageVersion(NamedTuple):
-    """What the headers of a response say about a page."""
-
-    url: str
-    content_type: str
-    validators: Validators
-
-
-class PageExchange(Protocol):
-    """Peers that pass on the pages of an index."""
-
-    @property
-    def has_pages(self) -> bool:
-        """Whether it is worth asking the index for the headers first."""
-        ...
-
-    def sender(self, version: PageVersion) -> str:
-        """Return who is trusted for a page from peers; empty if its ETag proves it."""
-        ...
-
-    def page(
-        self, project: str, version: PageVersion, *, is_update: bool
-    ) -> contextlib.AbstractAsyncContextManager[bytes | None]:
-        """Yield a verified page, or None: then peers wait for `offer_page`.
-
-        With `is_update` peers get less time, so that a slow one cannot make the node fall back on
-        its older page, and so hide a release.
-        """
-        ...
-
-    async def offer_page(self, project: str, version: PageVersion, *encodings: bytes) -> None:
-        """Pass on a page from the index, in the first encoding that peers can verify."""
-        ...
-
-
 class IndexClient:
     """Client for the index at a URL, including the files on its pages.
 
@@ -197,11 +152,6 @@ class IndexClient:
         self._root = index_url.rstrip("/") + "/"
         self._max_page_size = max_page_size
         self._transport = transport or AsyncTransport(index_url, connection, timeout=timeout)
-        self.changed: list[str] = []
-        """Projects whose headers have announced a new page that has not arrived yet.
-
-        The cache waits longer for these, because it knows that its stored page is out of date.
-        """
 
     async def prepare(self) -> None:
         """Load what the first request needs, to make it faster."""
@@ -224,12 +174,7 @@ class IndexClient:
         return project
 
     async def fetch(
-        self,
-        name: str,
-        known: Validators | None = None,
-        *,
-        insist: bool = True,
-        peers: PageExchange | None = None,
+        self, name: str, known: Validators | None = None, *, insist: bool = True
     ) -> Fetched:
         """Return a project page, unless it still matches the validators in `known`.
 
@@ -243,7 +188,7 @@ class IndexClient:
             if self._own_pages_only:
                 response = await self._own_page(url, name, known)
             else:
-                response = await self.page_response(url, name, known, peers)
+                response = await self.page_response(url, known)
             # A 304 that nobody has asked for is an error, like any other unexpected status.
             if response.status == 304 and known is not None:
                 return received(response, known, root)
@@ -262,7 +207,7 @@ class IndexClient:
     async def _own_page(self, url: str, name: str, known: Validators | None) -> PageResponse:
         """Follow redirects on the index's host only, so that no other host learns the name."""
         for _ in range(MAX_REDIRECTS + 1):
-            response = await self.page_response(url, name, known, follow=False)
+            response = await self.page_response(url, known, follow=False)
             target = response.headers.get("location")
             if response.status not in REDIRECTS or not target:
                 return response
@@ -282,91 +227,24 @@ class IndexClient:
         raise UpstreamInvalid(f"{self._shown(name)}: more than {MAX_REDIRECTS} redirects")
 
     async def page_response(
-        self,
-        url: str,
-        name: str,
-        known: Validators | None = None,
-        peers: PageExchange | None = None,
-        *,
-        follow: bool = True,
+        self, url: str, known: Validators | None = None, *, follow: bool = True
     ) -> PageResponse:
         """Return the response for the page of a project, whatever its status.
 
-        It is 304 if the page still matches `known`. With `peers`, the index may be asked only for
-        the headers, and a peer for the body. Raises UpstreamUnavailable and UpstreamInvalid.
+        It is 304 if the page still matches `known`. Raises UpstreamUnavailable and UpstreamInvalid.
         """
-        copy = None
         if known is not None and known.sender:
-            # The caller's page is a copy from the team's node or from peers. An index's 304 says
+            # The caller's page is a copy from the team's node or from a peer. An index's 304 says
             # that its own page has not changed, and nothing about what somebody else has sent with
             # the same ETag. So the request has no condition.
-            copy, known = known, None
-        if peers is None or not peers.has_pages:
-            return await self._get_page(url, name, known, peers, follow=follow)
-
-        # The same encoding as for the body, because the ETag may depend on it.
-        headers = _page_headers(known) | _GZIP
-        async with ask(self._transport, url, headers, head=True, follow=follow) as answer:
-            head = self._response(answer, b"")
-        if head.status == 304 and known is not None:
-            return head
-        if head.status != 200:
-            # Peers have only pages. An error or a redirect is requested again, for its body.
-            return await self._get_page(url, name, known, peers, follow=follow)
-        head = structs.replace(head, sender=peers.sender(_version(head)))
-        if copy == _page_validators(head):
-            # The cluster has signed the copy for this very version, and would only send it again.
-            return structs.replace(head, status=304)
-
-        self.changed.append(name)
-        try:
-            is_update = known is not None or copy is not None
-            async with peers.page(name, _version(head), is_update=is_update) as sent:
-                page = await self._with_body_from_peer(head, sent, url, name)
-                if page is not None:
-                    return page
-                # Still inside the block, so that other peers wait for this download and do not
-                # start their own.
-                return await self._get_page(url, name, known, peers, follow=follow)
-        finally:
-            self.changed.remove(name)
-
-    async def _with_body_from_peer(
-        self, head: PageResponse, sent: bytes | None, url: str, name: str
-    ) -> PageResponse | None:
-        """Return the index's headers with a peer's body; None if that is not a usable page."""
-        try:
-            page = structs.replace(head, body=await self._decompress(sent or b"", url))
-            project = await asyncio.to_thread(page.decode, name)
-        except UpstreamInvalid:
-            return None
-        # The body matches the ETag, but not every ETag is the hash of a page. It may be that of a
-        # date, say, which a peer could send, and which decodes as HTML without any file.
-        return page if project.files else None
-
-    async def _get_page(
-        self,
-        url: str,
-        name: str,
-        known: Validators | None,
-        peers: PageExchange | None,
-        *,
-        follow: bool,
-    ) -> PageResponse:
-        """Ask the index itself for a page, and offer it to `peers`."""
-        headers = _page_headers(known)
-        if peers is not None:
-            # With this header the transport leaves the body as it was sent.
-            headers |= _GZIP
+            known = None
+        # The node is a cache itself, so caches on the way must ask the index.
+        headers = {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
         async with ask(self._transport, url, headers, follow=follow) as answer:
-            sent = await self._read(answer, url)
-        page = sent if peers is None else await self._decompress(sent, url)
+            page = await _gather(body(answer, url), self._max_page_size, url)
         response = self._response(answer, page)
         if response.status != 200:
             return response
-        if peers is not None:
-            # The ETag may be the hash of either form.
-            await peers.offer_page(name, _version(response), sent, response.body)
         # An index without validators never answers 304. The made-up ETag is a hash of the page, so
         # it shows that there is nothing to decode or to store.
         if not _has_validators(response) and known == _page_validators(response):
@@ -484,20 +362,6 @@ class IndexClient:
                 await asyncio.sleep(max(pause, error.retry_after or 0.0))
         return await attempt()
 
-    async def _read(self, response: aiohttp.ClientResponse, url: str) -> bytes:
-        return await _gather(body(response, url), self._max_page_size, url)
-
-    async def _decompress(self, page: bytes, url: str) -> bytes:
-        # By its first bytes, because a page from a peer has no header that says so.
-        if not page.startswith(b"\x1f\x8b"):
-            return page
-        try:
-            with gzip.open(io.BytesIO(page)) as file:
-                return await _gather(_pieces(file), self._max_page_size, url)
-        except (OSError, EOFError, zlib.error) as error:
-            message = f"{without_credentials(url)} cannot be decompressed: {error}"
-            raise UpstreamInvalid(message, retry_after=0) from None
-
     def _shown(self, name: str) -> str:
         return f"{without_credentials(self._root)}{name}/"
 
@@ -549,13 +413,6 @@ async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
     return b"".join(parts)
 
 
-async def _pieces(file: gzip.GzipFile) -> AsyncIterator[bytes]:
-    """Decompress a little at a time: other requests go on, and a gzip bomb hits the limit."""
-    while piece := file.read(MEBIBYTE):
-        yield piece
-        await asyncio.sleep(0)
-
-
 def _headers(response: aiohttp.ClientResponse) -> dict[str, str]:
     found = {name: ", ".join(response.headers.getall(name, ())) for name in HEADERS}
     # aiohttp keeps bytes that are not UTF-8 as surrogates, which cannot be stored.
@@ -604,11 +461,6 @@ def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | No
     return 0, response.content_length
 
 
-def _page_headers(known: Validators | None) -> dict[str, str]:
-    # The node is a cache itself, so caches on the way must ask the index.
-    return {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
-
-
 def _conditions(known: Validators | None) -> dict[str, str]:
     headers: dict[str, str] = {}
     if known is None:
@@ -636,10 +488,6 @@ def _validators(headers: Mapping[str, str]) -> Validators:
 
 def _has_validators(response: PageResponse) -> bool:
     return _validators(response.headers) != Validators()
-
-
-def _version(response: PageResponse) -> PageVersion:
-    return PageVersion(response.url, response.content_type, _validators(response.headers))
 
 
 def _page_validators(response: PageResponse) -> Validators:

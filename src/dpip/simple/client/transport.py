@@ -32,7 +32,6 @@ async def ask(
     *,
     data: bytes | None = None,
     raw: bool = False,
-    head: bool = False,
     follow: bool = True,
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     """Open a request as `AsyncTransport.request` does; read its body with `body`.
@@ -45,9 +44,7 @@ async def ask(
             if raw:
                 await stack.enter_async_context(transport.pool.file_slot(url))
                 await stack.enter_async_context(transport.pool.starting_file(url))
-            response = await transport.request(
-                url, headers, data=data, raw=raw, head=head, follow=follow
-            )
+            response = await transport.request(url, headers, data=data, raw=raw, follow=follow)
         yield await stack.enter_async_context(response)
 
 

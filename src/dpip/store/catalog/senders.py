@@ -1,6 +1,6 @@
 """Who has sent a page, if not its index, and how all that they have said is forgotten.
 
-The team's node, trusted peers and a cluster may tell this node what an index lists, and peers that
+The team's node and trusted peers may tell this node what an index lists, and peers that
 it has deleted a project. That is a claim, and holds only as long as the trust in whoever made it.
 So their name is stored with the page, and with the rows of the files that it lists. The index
 itself has the empty name.
@@ -8,7 +8,6 @@ itself has the empty name.
 
 from __future__ import annotations
 
-import hashlib
 import logging
 from typing import TYPE_CHECKING
 
@@ -24,11 +23,6 @@ log = logging.getLogger(__name__)
 TEAM_SENDER = "team:"
 PEER_SENDER = "peer:"
 """The key hash of a node follows these two."""
-
-
-def cluster_sender(secret: str) -> str:
-    """Return the name of all who sign pages with a `cluster_secret`."""
-    return f"cluster:{hashlib.sha256(f'sender {secret!a}'.encode()).hexdigest()[:12]}"
 
 
 def joint_sender(*senders: str) -> str:

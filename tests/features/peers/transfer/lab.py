@@ -6,10 +6,8 @@ behind. The calling thread is moved into the namespace of the switch. Needs Linu
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import ctypes
-import gzip
 import hashlib
 import http.client
 import json
@@ -51,9 +49,6 @@ class CountingIndex(FixtureIndex):
     hold_at: float = float("inf")
     file_bytes: int = 0
     by_address: Counter[str] = field(default_factory=Counter)
-    full_pages: int = 0
-    etag: str = "md5"
-    """Either "md5", "opaque", or "gzip" for the MD5 of the compressed page, as on PyPI."""
     downloaders: list[str] = field(default_factory=list)
     resume: threading.Event = field(default_factory=threading.Event)
     line: threading.Lock = field(default_factory=threading.Lock)
@@ -65,20 +60,9 @@ class CountingIndex(FixtureIndex):
 class _CountingHandler(IndexHandler):
     fixture: CountingIndex
 
-    def send(
-        self, status: int, kind: str, body: bytes, headers: dict[str, str] | None = None
-    ) -> None:
-        if self.path.endswith("/") and headers and self.fixture.etag != "md5":
-            body = gzip.compress(body, mtime=0)
-            etag = base64.b64encode(hashlib.md5(body).digest()).decode()
-            length = 22 if self.fixture.etag == "gzip" else 6
-            headers = {"ETag": f'"{etag[:length]}"', "Content-Encoding": "gzip"}
-        super().send(status, kind, body, headers)
-
     def pieces(self, body: bytes, *, is_file: bool) -> Iterator[bytes]:
         index = self.fixture
         if not is_file:
-            index.full_pages += 1
             yield body
             return
         if "Range" not in self.headers:

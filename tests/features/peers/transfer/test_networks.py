@@ -92,4 +92,3 @@ def test_a_cold_fleet_takes_one_copy_although_a_node_dies(lab: Lab) -> None:
     archives = [wheel(f"demo{number}", "1.0", size=2 * 10**6) for number in range(8)]
 
     assert lab.download(archives, kill=1) <= 1.2
-    assert lab.index.full_pages <= 1.2 * len(archives)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import ipaddress
 import sys
 from pathlib import Path
@@ -16,10 +14,7 @@ from dpip.cli.commands.pip import mention_lan
 from dpip.features.peers.discovery.addresses import PeerAddresses
 from dpip.features.peers.peer import Peer, PeerLocation
 from dpip.features.peers.transfer.rules import ancestors, ranked_before
-from dpip.features.peers.transfer.verification import DocumentVerifier, page_verifier
 from dpip.settings import Settings, cluster_address, coerce
-from dpip.simple.client.index_client import PageVersion
-from dpip.simple.page import Validators
 
 
 def test_nodes_agree_on_one_tree_for_each_file() -> None:
@@ -33,29 +28,7 @@ def test_nodes_agree_on_one_tree_for_each_file() -> None:
     assert len(roots) > 3
 
 
-def verifier(etag: str, secret: str = "", url: str = "demo") -> DocumentVerifier:
-    found = page_verifier(PageVersion(url, "text/html", Validators(etag)), secret)
-    assert found is not None
-    return found
-
-
-def test_without_a_secret_only_a_hash_proves_a_page() -> None:
-    digest = hashlib.md5(b"page").digest()
-    decorated = '"{SHA1{' + hashlib.sha1(b"page").hexdigest() + '}}"'
-    for etag in (f'W/"{digest.hex()}"', f'"{base64.b64encode(digest).decode()[:22]}"', decorated):
-        assert verifier(etag).unpack(b"page") == b"page"
-        assert verifier(etag).unpack(b"forged") is None
-    for etag in (f'"{digest.hex()[:8]}"', '"5f3a-4"'):
-        assert verifier(etag).unpack(b"page") is None
-
-
-def test_a_signature_is_valid_for_one_version_of_one_page() -> None:
-    signed = verifier("1", "secret").pack(b"page") or b""
-    assert verifier("1", "secret").unpack(signed) == b"page"
-    assert verifier("1", "secret").unpack(signed + b"!") is None
-    for other in (verifier("2", "secret"), verifier("1", "guess"), verifier("1", "secret", "six")):
-        assert other.unpack(signed) is None
-    assert page_verifier(PageVersion("demo", "text/html", Validators()), "secret") is None
+def test_a_short_secret_is_refused() -> None:
     with pytest.raises(UsageError):
         coerce("cluster_secret", "secret")
 

@@ -14,7 +14,6 @@ from tests.features.peers.transfer.local import (
     DEMO,
     FILE,
     PIECES,
-    SECRET,
     SIBLINGS,
     SIZE,
     FakePeer,
@@ -22,7 +21,7 @@ from tests.features.peers.transfer.local import (
     Run,
 )
 from tests.simple.fixture_index import wheel
-from tests.timeouts import patient, skip_time
+from tests.timeouts import patient
 from tests.waiting import until_async
 
 from dpip.cli.main import main
@@ -41,17 +40,17 @@ HEDGING = patient(peer_progress=0.15)
 """For a node that soon notices a slow peer."""
 
 
-@pytest.mark.parametrize("has_etag", [True, False])
-def test_a_file_is_passed_on_while_it_arrives(run: Run, has_etag: bool) -> None:
+@pytest.mark.parametrize("has_sizes", [True, False])
+def test_a_file_is_passed_on_while_it_arrives(run: Run, has_sizes: bool) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.hold_at = SIZE / 2
-        local.index.switches.etag = local.index.switches.sizes = has_etag
+        local.index.switches.sizes = has_sizes
         installs = asyncio.gather(*map(local.install, [await local.node() for _ in range(5)]))
         parts = functools.partial(local.folder.glob, "*/archives/arriving/*.part")
         await until_async(lambda: sum(one.stat().st_size > 10**4 for one in parts()) == 5)
         local.index.resume.set()
         await installs
-        assert (local.index.file_bytes, local.index.full_pages) == (SIZE, 1 if has_etag else 5)
+        assert local.index.file_bytes == SIZE
 
     run(scenario)
 
@@ -59,7 +58,6 @@ def test_a_file_is_passed_on_while_it_arrives(run: Run, has_etag: bool) -> None:
 @pytest.mark.parametrize("is_honest", [True, False])
 def test_a_node_continues_where_its_peer_stopped(run: Run, is_honest: bool) -> None:
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = False
         start = DEMO.content[: 10**6] if is_honest else bytes(10**6)
         peer = await local.fake(FakePeer("fetching", start))
         install = asyncio.create_task(local.install(await local.node()))
@@ -78,17 +76,12 @@ HOSTILE = {
     "stalls": functools.partial(FakePeer, "fetching"),
     "waits": functools.partial(FakePeer, "following"),
     "trickles": functools.partial(FakePeer, "complete", DEMO.content, 1),
-    "forges": functools.partial(
-        FakePeer, "complete", b'{"meta": {"api-version": "1.0"}, "name": "demo", "files": []}'
-    ),
 }
 
 
-@pytest.mark.parametrize("target", ["page", "file"])
 @pytest.mark.parametrize("kind", HOSTILE)
-def test_a_hostile_peer_changes_nothing(run: Run, kind: str, target: str) -> None:
+def test_a_hostile_peer_changes_nothing(run: Run, kind: str) -> None:
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = target == "page"
         peer = await local.fake(HOSTILE[kind]())
         await local.install(await local.node(timeouts=HEDGING))
         assert peer.seen
@@ -116,7 +109,6 @@ class BlameShifter(FakePeer):
 @pytest.mark.parametrize("kind", [Evasive, BlameShifter])
 def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> None:
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = False
         peer = await local.fake(kind(content=bytes(100)))
         url = await local.node()
         await local.install(url)
@@ -128,18 +120,8 @@ def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> 
     run(scenario)
 
 
-def test_a_page_has_a_deadline(run: Run) -> None:
-    async def scenario(local: LocalNetwork) -> None:
-        await local.fake(FakePeer("complete", bytes(2**25), 1))
-        url = await local.node(timeouts=patient(peer_document=0.3))
-        assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
-
-    run(scenario)
-
-
 def test_clients_get_no_unverified_bytes_while_they_wait(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = False
         peer = await local.fake(FakePeer("fetching", bytes(SIZE)))
         url = await local.node(timeouts=patient(hash_check=0, unverified_file=0, preview_byte=0.02))
         await local.get(f"{url}/simple/demo/")
@@ -158,7 +140,7 @@ def test_peers_learn_no_names(run: Run) -> None:
         peer = await local.fake(FakePeer(""))
         url = await local.node()
         await local.install(url)
-        assert len(peer.seen) >= 2
+        assert peer.seen
         assert "demo" not in str(peer.seen)
         assert DEMO.sha256 not in str(peer.seen)
 
@@ -227,7 +209,7 @@ def test_what_needed_a_login_is_not_shared(
         urls = [await local.node(share_upstream=share_upstream) for _ in "ab"]
         for url in urls:
             await local.install(url)
-        assert (local.index.full_pages, len(local.index.downloaders)) == (copies, copies)
+        assert len(local.index.downloaders) == copies
         expected = DEMO.content if share_upstream else 404
         assert await local.get(urls[0] + PIECES, **local.proof(urls[0])) == expected
 
@@ -245,49 +227,20 @@ def test_a_peer_gets_no_file_that_is_for_the_owner_only(run: Run) -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize(
-    ("etag", "secret", "pages"), [("gzip", "", 1), ("opaque", SECRET, 1), ("opaque", "", 3)]
-)
-def test_pages_and_metadata_come_from_upstream_once(
-    run: Run, etag: str, secret: str, pages: int
-) -> None:
+def test_metadata_comes_from_upstream_once(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         async def resolve(url: str) -> None:
             assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
             assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
 
-        local.index.etag = etag
-        await asyncio.gather(
-            *map(resolve, [await local.node(cluster_secret=secret) for _ in "abc"])
-        )
-        assert (local.index.full_pages, len(local.index.downloaders)) == (pages, 1)
-
-    run(scenario)
-
-
-@pytest.mark.parametrize(("etag", "secret"), [("opaque", SECRET), ("gzip", "")])
-def test_a_signed_page_counts_only_while_the_secret_does(run: Run, etag: str, secret: str) -> None:
-    """A page whose ETag is its hash is the index's own, whoever has sent it."""
-
-    async def scenario(local: LocalNetwork) -> None:
-        local.index.etag = etag
-        first, second = [await local.node(cluster_secret=secret, page_max_age=0) for _ in "ab"]
-        for url in (first, second, second) if secret else (first, second):
-            await local.install(url)
-        assert local.index.full_pages == 1
-        for url, is_kept in ((first, True), (second, not secret)):
-            node = local.nodes[url]
-            node.features.peers.apply_settings(node.settings._replace(cluster_secret="new"))
-            # Writes are done in order, so this one waits for the deletion.
-            node.stored.catalog.write(lambda _: None).result()
-            assert (node.stored.catalog.project("demo") is not None) == is_kept
+        await asyncio.gather(*map(resolve, [await local.node() for _ in "abc"]))
+        assert len(local.index.downloaders) == 1
 
     run(scenario)
 
 
 def test_forged_metadata_is_refused(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = False
         peer = await local.fake(FakePeer("complete", b"Name: demo\nRequires-Dist: evil\n"))
         url = await local.node()
         await local.get(f"{url}/simple/demo/")
@@ -321,25 +274,6 @@ def test_without_upstream_a_node_serves_what_its_peers_have(run: Run, offline: b
         assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
         await local.install(url)
         assert local.nodes[url].core.traffic.total["peers"] == SIZE
-
-    run(scenario)
-
-
-def test_a_stalling_peer_cannot_hide_a_release(run: Run) -> None:
-    async def scenario(local: LocalNetwork) -> None:
-        peer = await local.fake(FakePeer(""))
-        timeouts = patient(stored_page=600, peer_update=600)
-        url = await local.node(page_max_age=0, upstream_timeout=3600, timeouts=timeouts)
-        pages = local.nodes[url].pages
-        await pages.get(PageRequest("demo"))
-        local.index.add("demo", newer := wheel("demo", "2.0"))
-        peer.stage = "fetching"
-        peer.seen.clear()
-        update = asyncio.create_task(pages.get(PageRequest("demo")))
-        await until_async(lambda: peer.seen)
-        # Not before upstream has answered: it would count as silent.
-        skip_time(600)
-        assert newer.sha256 in {file.sha256 for file in (await update).content.project.files}
 
     run(scenario)
 
@@ -402,7 +336,6 @@ def test_peers_cannot_occupy_all_threads(run: Run, monkeypatch: pytest.MonkeyPat
 @pytest.mark.parametrize("mode", ["", "only:"])
 def test_with_a_known_cid_only_verified_leaves_are_passed_on(run: Run, mode: str) -> None:
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = False
         leaf, key = 2**20, PrivateKey.from_seed(bytes(32))
         peer = await local.fake(FakePeer("fetching", DEMO.content[:leaf] + bytes(1000)))
         url = await local.node(followed_indexes=(mode + key.name.encode("k"),))
@@ -431,7 +364,6 @@ def test_a_long_transfer_is_compared_with_upstream(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = False
         await local.fake(FakePeer("complete", DEMO.content, 1))
         url = await local.node(timeouts=HEDGING)
         await local.install(url)
@@ -449,7 +381,6 @@ def test_a_slow_peer_is_replaced_without_asking_upstream(run: Run) -> None:
             return await super().answer(request)
 
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = False
         await local.fake(slow)
         url = await local.node(timeouts=HEDGING)
         late = await local.fake(Late(content=DEMO.content))
@@ -466,7 +397,6 @@ def test_a_peer_that_has_failed_is_the_last_resort(run: Run) -> None:
     """After a partition, and with a peer that serves wrong content."""
 
     async def scenario(local: LocalNetwork) -> None:
-        local.index.switches.etag = False
         await local.install(holder := await local.node())
         node = local.nodes[url := await local.node()]
         await local.get(f"{url}/simple/demo/")

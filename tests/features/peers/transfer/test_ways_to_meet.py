@@ -57,7 +57,6 @@ def test_cold_nodes_take_one_copy(run: Run, way: str, count: int) -> None:
     async def scenario(local: LocalNetwork) -> None:
         await asyncio.gather(*map(local.install, await start(local, way, count)))
         assert local.index.file_bytes <= 1.2 * SIZE
-        assert local.index.full_pages == 1
         for node in local.nodes.values():
             assert (
                 len(

@@ -1,6 +1,6 @@
 """What this node gets from peers, and keeps ready for them.
 
-Files are passed on while they arrive, and later from the store. Pages and metadata files, here
+Files are passed on while they arrive, and later from the store. Metadata files, here
 called documents, are passed on whole, from a folder with the latest ones as upstream sent them.
 
 This module decides whether peers are asked at all (`PeerExchange.open`). `follow.py` chooses the
@@ -31,13 +31,10 @@ from dpip.features.peers.transfer.follow import SLOW_PENALTY, Follower, Wanted
 from dpip.features.peers.transfer.server import SharedContent
 from dpip.features.peers.transfer.verification import (
     DigestVerifier,
-    SignatureVerifier,
-    page_verifier,
 )
 from dpip.home import disk_errors
 from dpip.ipfs.archive import is_sha256
 from dpip.store.catalog.digest_paths import DIGEST_KEY
-from dpip.store.catalog.senders import cluster_sender
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection
@@ -50,7 +47,6 @@ if TYPE_CHECKING:
     from dpip.features.peers.transfer.deltas import Recipes
     from dpip.features.peers.transfer.verification import DocumentVerifier
     from dpip.ipfs.unixfs import Extent
-    from dpip.simple.client import PageVersion
     from dpip.store.catalog.file_records import FileRecord
 
     IsShared = Callable[[], Awaitable[bool]]
@@ -75,17 +71,13 @@ class SharingRules(Protocol):
         """Return whether a peer may have a file."""
         ...
 
-    async def shares_page(self, project: str) -> bool:
-        """Return whether a peer may have upstream's page of a project."""
-        ...
-
     async def listed_files(self, project: str) -> tuple[Collection[str], Collection[str]]:
         """Return the keys of the files of a project, and those of the stored ones."""
         ...
 
 
 class PeerExchange:
-    """The transfers of one node: a `BlobSource` for files, and a `PageExchange`.
+    """The transfers of one node: a `BlobSource` for files.
 
     Documents go to `folder`, which is emptied first. `leaves` returns the leaves of the CID of the
     file at a URL, or none if it is unknown.
@@ -114,18 +106,7 @@ class PeerExchange:
         """The complete documents in `contents`, the oldest first."""
         self._claims: set[tuple[Peer, str]] = set()
         """Peers, each with a file that it has listed as stored."""
-        self._can_verify_pages = True
-        """Whether the last page from upstream had a proof that peers can check. If not, asking for
-        a page's headers first would only cost time."""
         shutil.rmtree(folder, ignore_errors=True)
-
-    async def if_connected(self) -> PeerExchange | None:
-        """Return the exchange once new peers had time to answer; None if none are expected."""
-        await self._network.wait_ready()
-        # With an open peer port, a node that starts a moment later may still find this one.
-        if self._table.known or self._network.local.port:
-            return self
-        return None
 
     def _may_ask(self, record: FileRecord) -> bool:
         """Return whether a file is public and can be verified."""
@@ -189,7 +170,7 @@ class PeerExchange:
         During an outage, a page offers only these and the files that are stored here
         (`cache/pages/available.py`).
         """
-        if await self.if_connected() is None or not self._may_ask(record):
+        if not await self._network.are_expected() or not self._may_ask(record):
             return set()
         listed, stored = await self._rules.listed_files(record.project)
         # Peers answer with the starts of hashes, and only those on our own page count.
@@ -214,51 +195,17 @@ class PeerExchange:
 
         return set[str]().union(*await asyncio.gather(*map(ask, peers)))
 
-    @property
-    def has_pages(self) -> bool:
-        """Whether there are peers, and their pages can be verified."""
-        return self._can_verify_pages and bool(self._table.usable())
-
-    def sender(self, version: PageVersion) -> str:
-        """Return the name of the cluster if a page is believed for its signature; else ""."""
-        secret = self._network.local.secret
-        is_signed = isinstance(page_verifier(version, secret), SignatureVerifier)
-        return cluster_sender(secret) if is_signed else ""
-
-    def page(
-        self, project: str, version: PageVersion, *, is_update: bool
-    ) -> contextlib.AbstractAsyncContextManager[bytes | None]:
-        """Yield a page; see `PageExchange`."""
-        if (verifier := page_verifier(version, self._network.local.secret)) is None:
-            return contextlib.nullcontext()
-        page = self._page(project, verifier)
-        timeouts = self._network.timeouts
-        # A changed page gets little time. Otherwise a stalling peer could make the node serve the
-        # stored page as in an outage, and so hide a new release.
-        seconds = timeouts.peer_update if is_update else timeouts.peer_document
-        return self._document(page, verifier, seconds)
-
-    async def offer_page(self, project: str, version: PageVersion, *encodings: bytes) -> None:
-        """Keep a page from upstream for peers, if they can verify it."""
-        verifier = page_verifier(version, self._network.local.secret)
-        # An ETag may be the hash of the compressed page, as on PyPI, or of the plain one.
-        for body in encodings:
-            if verifier and await self._offer(self._page(project, verifier), verifier, body):
-                self._can_verify_pages = True
-                return
-        self._can_verify_pages = False
-
-    def _page(self, project: str, verifier: DocumentVerifier) -> SharedContent:
-        is_shared = partial(self._rules.shares_page, project)
-        return self._new_document(ContentKey(ContentKind.PAGE, verifier.key), is_shared)
-
     async def metadata(
         self, record: FileRecord, download: Callable[[], Awaitable[bytes | None]]
     ) -> bytes | None:
         """Return a wheel's metadata file from a peer, or call `download` for all of them."""
         sha256 = record.metadata_sha256 or ""
         # Without its hash on the page, a peer could add any dependency to the metadata.
-        if not self._may_ask(record) or not is_sha256(sha256) or await self.if_connected() is None:
+        if (
+            not self._may_ask(record)
+            or not is_sha256(sha256)
+            or not await self._network.are_expected()
+        ):
             return await download()
         verifier = DigestVerifier(ContentKind.METADATA, sha256)
         document = self._new_document(

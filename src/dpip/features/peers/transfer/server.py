@@ -1,7 +1,7 @@
 """Answers to peers: greetings, and pieces of content by hash.
 
     GET  /peer/v1/hello           the node's ID; in a cluster also the nodes that it knows
-    HEAD /peer/v1/KIND/PREFIX     `dpip-holding: STAGE BYTES [RECIPE]` of a file, metadata or page
+    HEAD /peer/v1/KIND/PREFIX     `dpip-holding: STAGE BYTES [RECIPE]` of a file or its metadata
     GET  /peer/v1/KIND/PREFIX     the same, with a piece from `dpip-offset` on
     GET  /peer/v1/blocks/PREFIX   the blocks in `dpip-blocks`, if they belong to that file's recipe
     GET  /peer/v1/stored/PREFIX   the prefixes of the stored files of that file's project

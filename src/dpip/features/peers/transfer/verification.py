@@ -1,15 +1,9 @@
-"""How bytes from peers are verified. Pure.
-
-A file has its SHA-256 on a page, but nothing vouches for the page. Upstream's headers tell which
-version is current, yet a peer can send any bytes for that version. So a page needs one of two
-proofs: its ETag is a hash of it, or a node with `cluster_secret` has signed it.
-"""
+"""How bytes from peers are verified. Pure."""
 
 from __future__ import annotations
 
 import base64
 import hashlib
-import hmac
 import re
 from itertools import accumulate
 from typing import TYPE_CHECKING, Protocol
@@ -21,9 +15,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from dpip.ipfs.unixfs import Extent
-    from dpip.simple.client import PageVersion
-
-SIGNATURE_SIZE = 32
 
 
 class DocumentVerifier(Protocol):
@@ -64,32 +55,6 @@ class DigestVerifier:
     def pack(self, body: bytes) -> bytes | None:
         """Return `body` if it has the digest."""
         return self.unpack(body)
-
-
-class SignatureVerifier:
-    """For content with an HMAC, which also covers `subject`, so that it is valid for no other."""
-
-    def __init__(self, secret: str, subject: str) -> None:
-        self._secret = ascii(secret).encode()
-        self.key = hmac.digest(self._secret, f"key {subject}".encode(), "sha256").hex()
-
-    def pack(self, body: bytes) -> bytes:
-        """Return `body` with its signature in front."""
-        return hmac.digest(self._secret, f"body {self.key}".encode() + body, "sha256") + body
-
-    def unpack(self, data: bytes) -> bytes | None:
-        """Return the body if its signature is right."""
-        body = data[SIGNATURE_SIZE:]
-        return body if hmac.compare_digest(data, self.pack(body)) else None
-
-
-def page_verifier(version: PageVersion, secret: str) -> DocumentVerifier | None:
-    """Return the verifier for a page; None if its headers do not identify it."""
-    # Proxies make an ETag weak when they compress, which some do for GET but not for HEAD.
-    etag = (version.validators.etag or "").removeprefix("W/").strip('"')
-    if secret and (validator := etag or version.validators.last_modified):
-        return SignatureVerifier(secret, ascii((version.url, version.content_type, validator)))
-    return DigestVerifier("page", etag) if etag else None
 
 
 class LeafVerifier:
