@@ -107,7 +107,6 @@ class Home:
     koi_identity = _Entry("koi/identity.json")
     koi_database = _Entry("koi/koi.sqlite3")
     peer_database = _Entry("koi/ledger.sqlite3")
-    fleet = _Entry("fleet")
 
     guard = _Entry("guard")
     download_history = _Entry("guard/history.sqlite3")

@@ -74,8 +74,8 @@ class Timeouts(NamedTuple):
     """For a peer to respond; longer responses get a multiple. Then it is left out for a while."""
     peer_progress: float = 6.0
     """For a peer to show its rate. Then a slow one is compared with other sources."""
-    peer_document: float = 12.0
-    """For a metadata file from peers. Then upstream is asked."""
+    peer_names: float = 12.0
+    """For peers to name the locked files that a page lacks. Then the page goes without them."""
     peer_block: float = 5.0
     """For a peer to send a block of a followed index. Then other sources are asked."""
     peer_introduction: float = 5.0

@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from dpip.base.handlers.responses import Handler
-    from dpip.cache.files.files import ShareMetadata
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies
     from dpip.ipfs import Blockstore
@@ -52,8 +51,6 @@ class Extensions:
     """Who is asked for a file, in order, before its host is."""
     peers: Peers | None = None
     """Who may ask for a file as soon as a page lists it."""
-    metadata_peers: ShareMetadata | None = None
-    """Who is asked for the metadata of a wheel before its host is."""
     remote_files: Sequence[RemoteFiles] = ()
     """Who has files that can still be offered while upstream is down."""
     file_names: FileNames | None = None

@@ -57,8 +57,6 @@ class Node:
         pages.apply_layers()
         # The host of a file is the last resort.
         core.file_sources[-1:-1] = extensions.file_sources
-        if extensions.metadata_peers is not None:
-            core.files.share_metadata = extensions.metadata_peers
         core.access.tokens = extensions.reader_tokens
         core.changes.rules = extensions.rules
 

@@ -58,11 +58,11 @@ from dpip.simple.repository import (
     WholeFile,
 )
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
-from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
+from dpip.store.catalog.file_records import PUBLIC_URLS
 from dpip.store.content_store import StoreDamaged
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable
+    from collections.abc import AsyncGenerator, Callable
 
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.downloads import Downloader
@@ -72,9 +72,6 @@ if TYPE_CHECKING:
     from dpip.simple.client import FileStream
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
-
-    Metadata = Awaitable[bytes | None]
-    ShareMetadata = Callable[[FileRecord, Callable[[], Metadata]], Metadata]
 
 
 log = logging.getLogger(__name__)
@@ -102,8 +99,6 @@ class Files:
         may_rebuild: Callable[[str], bool] = lambda _: True,
         on_use: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self.share_metadata: ShareMetadata = lambda _, download: download()
-        """Gets a metadata file from peers, or calls its second argument for it."""
         self._archives = archives
         self._catalog = catalog
         self._downloader = downloader
@@ -435,34 +430,16 @@ class Files:
         return sent or stored_sidecar or await self._own_metadata(key, filename)
 
     async def _sent_metadata(self, record: FileRecord) -> bytes | None:
-        """Return the metadata file of a peer or the index, even a wrong one; None in an outage."""
-        sent: bytes | None = None
-
-        async def download() -> bytes | None:
-            nonlocal sent
-            try:
-                if not self._offline:
-                    sent = await self._upstream.read(metadata_url(record.url), MAX_METADATA)
-            except UpstreamUnavailable as error:
-                # A refused login is no outage. The tool must hear of it, and not get a stored copy.
-                if isinstance(error, AccessDenied):
-                    raise
-            # What is returned here is offered to peers, so it must be the right file.
-            if sent and _has_hash(sent, record.metadata_sha256):
-                return sent
+        """Return the metadata file of the index, even a wrong one; None in an outage."""
+        if self._offline:
             return None
-
-        verified = await self._from_peers_or(download, record)
-        return verified or sent
-
-    async def _from_peers_or(
-        self, download: Callable[[], Metadata], record: FileRecord
-    ) -> bytes | None:
-        """Return a metadata file from a peer, or else the result of `download`."""
-        if record.index_url != OWN_INDEX:
-            # As with archives, peers take no part in what comes from other indexes.
-            return await download()
-        return await self.share_metadata(record, download)
+        try:
+            return await self._upstream.read(metadata_url(record.url), MAX_METADATA)
+        except AccessDenied:
+            # A refused login is no outage. The tool must hear of it, and not get a stored copy.
+            raise
+        except UpstreamUnavailable:
+            return None
 
     async def _own_metadata(self, key: str, filename: str) -> bytes:
         """Return the metadata of the wheel itself, or the sidecar until the wheel is stored."""
@@ -628,19 +605,12 @@ class Files:
             log.warning("metadata is forwarded without storing it: %s", error.message)
 
     async def _fetch_metadata(self, record: FileRecord) -> bytes:
-        """Try peers, the metadata file, range requests, and then the whole wheel."""
-
-        async def download() -> bytes | None:
-            if self._offline or not record.sidecar:
-                return None
-            return await self._fetch_sidecar(record)
-
-        body = await self._from_peers_or(download, record)
-        if body is not None:
-            return body
+        """Try the metadata file, range requests, and then the whole wheel."""
         if self._offline:
             # The wheel may still be rebuilt from chunks, or come from a peer.
             return await self._metadata_from_file(record)
+        if record.sidecar and (body := await self._fetch_sidecar(record)) is not None:
+            return body
         try:
             return await self._metadata_by_range(record)
         except (FileNotFound, UpstreamInvalid, UpstreamUnavailable):

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import hashlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.cache.files.archive_metadata import read_wheel_metadata
 from dpip.ipfs.errors import IpfsError
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
@@ -88,20 +85,6 @@ class PeerAccess:
                 return archive.sha256, archive.size
         return None
 
-    async def metadata(self, prefix: str, knows: KnowsKey) -> bytes | None:
-        """Return the metadata file of a wheel, if it has the hash that is on the page."""
-        if (record := await self._listed(prefix, knows)) is None:
-            return None
-        body = self._stored.catalog.metadata(record.key)
-        if body is None and (
-            wheel := self._stored.contents.files.find(record.key, record.filename)
-        ):
-            with contextlib.suppress(DpipError):
-                body = await asyncio.to_thread(read_wheel_metadata, record.filename, wheel)
-        # Otherwise the peer would take this node for a liar.
-        is_right = body is not None and hashlib.sha256(body).hexdigest() == record.metadata_sha256
-        return body if is_right else None
-
     async def siblings(self, prefix: str, knows: KnowsKey) -> list[str]:
         """Return the hashes of the public archives of the project that lists a file."""
         for record in await asyncio.to_thread(self._stored.catalog.files_with_prefix, prefix):
@@ -120,13 +103,6 @@ class PeerAccess:
                 return ""
         files = await asyncio.to_thread(catalog.for_index(index_url).files_with_key, sha256)
         return next((file.filename for file in files if self.is_public(file)), "")
-
-    async def _listed(self, prefix: str, knows: KnowsKey) -> FileRecord | None:
-        for record in await asyncio.to_thread(self._stored.catalog.files_with_prefix, prefix):
-            key = record.key
-            if knows(key) and await self.shares_file(key, record.filename):
-                return record
-        return None
 
     async def open(self, sha256: str) -> StoredArchive | None:
         """Return an archive that `find` has returned, rebuilt from chunks if necessary."""

@@ -131,5 +131,5 @@ def _timeouts_for(settings: Settings) -> Timeouts:
     return timeouts._replace(
         peer_response=timeouts.peer_response / LAN_HASTE,
         peer_progress=timeouts.peer_progress / LAN_HASTE,
-        peer_document=timeouts.peer_document / LAN_HASTE,
+        peer_names=timeouts.peer_names / LAN_HASTE,
     )

@@ -25,7 +25,6 @@ class ContentKind(enum.StrEnum):
     """
 
     FILE = "file"
-    METADATA = "metadata"
     BLOCKS = "blocks"
     STORED = "stored"
     NAME = "name"

@@ -87,7 +87,6 @@ class PeersService(Service, Explainer):
             shared,
             self._recipes,
             traffic=core.traffic,
-            folder=stored.home.fleet,
             leaves=leaves,
         )
         self.file_names = PeerFileNames(self.network, core.defaults)

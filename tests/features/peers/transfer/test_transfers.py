@@ -227,25 +227,13 @@ def test_a_peer_gets_no_file_that_is_for_the_owner_only(run: Run) -> None:
     run(scenario)
 
 
-def test_metadata_comes_from_upstream_once(run: Run) -> None:
-    async def scenario(local: LocalNetwork) -> None:
-        async def resolve(url: str) -> None:
-            assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
-            assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
-
-        await asyncio.gather(*map(resolve, [await local.node() for _ in "abc"]))
-        assert len(local.index.downloaders) == 1
-
-    run(scenario)
-
-
-def test_forged_metadata_is_refused(run: Run) -> None:
+def test_metadata_is_not_taken_from_peers(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         peer = await local.fake(FakePeer("complete", b"Name: demo\nRequires-Dist: evil\n"))
         url = await local.node()
         await local.get(f"{url}/simple/demo/")
         assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
-        assert peer.seen
+        assert not peer.seen
 
     run(scenario)
 

@@ -1,1 +1,1 @@
-"""The one transfer between peers: files, deltas, metadata files and pages, all by hash."""
+"""The one transfer between peers: files and their deltas, by hash."""

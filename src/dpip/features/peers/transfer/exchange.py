@@ -1,12 +1,11 @@
 """What this node gets from peers, and keeps ready for them.
 
-Files are passed on while they arrive, and later from the store. Metadata files, here
-called documents, are passed on whole, from a folder with the latest ones as upstream sent them.
+Files are passed on while they arrive, and later from the store.
 
 This module decides whether peers are asked at all (`PeerExchange.open`). `follow.py` chooses the
 peer and reads from it, and `server.py` is the other side.
 
-Content is entered in `PeerExchange.contents` before this node has a byte of it. When ten machines
+A file is entered in `PeerExchange.contents` before this node has a byte of it. When ten machines
 begin the same install, each can thus see that the others want the file too, and all but one wait in
 place of asking upstream.
 """
@@ -14,47 +13,31 @@ place of asking upstream.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import secrets
-import shutil
 import time
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
-from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.cache.files.sources import BlobReader
 from dpip.cache.files.traffic import MissReason
 from dpip.features.peers.client import ContentKey
 from dpip.features.peers.peer import PeerFailed
-from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind, Stage
-from dpip.features.peers.transfer.follow import SLOW_PENALTY, Follower, Wanted
+from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind
+from dpip.features.peers.transfer.follow import Follower, Wanted
 from dpip.features.peers.transfer.server import SharedContent
-from dpip.features.peers.transfer.verification import (
-    DigestVerifier,
-)
-from dpip.home import disk_errors
-from dpip.ipfs.archive import is_sha256
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Collection
-    from pathlib import Path
+    from collections.abc import Awaitable, Callable, Collection
 
     from dpip.cache.files.sources import FileRequest, Sink
     from dpip.cache.files.traffic import Traffic
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.deltas import Recipes
-    from dpip.features.peers.transfer.verification import DocumentVerifier
     from dpip.ipfs.unixfs import Extent
     from dpip.store.catalog.file_records import FileRecord
 
-    IsShared = Callable[[], Awaitable[bool]]
 
-MAX_DOCUMENT_SIZE = 2**25
-MAX_DOCUMENTS = 4000
-"""With MAX_FOLDER_SIZE, in bytes, the limit above which the oldest documents are deleted."""
-MAX_FOLDER_SIZE = 2**27
 MAX_CLAIMS = 2**16
 FALSE_CLAIM_PENALTY = 120.0
 """Seconds for which a peer is left out that has listed a file as stored, and not sent it."""
@@ -79,7 +62,7 @@ class SharingRules(Protocol):
 class PeerExchange:
     """The transfers of one node: a `BlobSource` for files.
 
-    Documents go to `folder`, which is emptied first. `leaves` returns the leaves of the CID of the
+    `leaves` returns the leaves of the CID of the
     file at a URL, or none if it is unknown.
     """
 
@@ -90,7 +73,6 @@ class PeerExchange:
         recipes: Recipes,
         *,
         traffic: Traffic,
-        folder: Path,
         leaves: Callable[[str], Awaitable[list[Extent]]],
     ) -> None:
         self.contents: dict[str, SharedContent] = {}
@@ -100,13 +82,9 @@ class PeerExchange:
         self._rules = rules
         self._recipes = recipes
         self._traffic = traffic
-        self._folder = folder
         self._leaves = leaves
-        self._document_sizes: dict[str, int] = {}
-        """The complete documents in `contents`, the oldest first."""
         self._claims: set[tuple[Peer, str]] = set()
         """Peers, each with a file that it has listed as stored."""
-        shutil.rmtree(folder, ignore_errors=True)
 
     def _may_ask(self, record: FileRecord) -> bool:
         """Return whether a file is public and can be verified."""
@@ -195,114 +173,6 @@ class PeerExchange:
 
         return set[str]().union(*await asyncio.gather(*map(ask, peers)))
 
-    async def metadata(
-        self, record: FileRecord, download: Callable[[], Awaitable[bytes | None]]
-    ) -> bytes | None:
-        """Return a wheel's metadata file from a peer, or call `download` for all of them."""
-        sha256 = record.metadata_sha256 or ""
-        # Without its hash on the page, a peer could add any dependency to the metadata.
-        if (
-            not self._may_ask(record)
-            or not is_sha256(sha256)
-            or not await self._network.are_expected()
-        ):
-            return await download()
-        verifier = DigestVerifier(ContentKind.METADATA, sha256)
-        document = self._new_document(
-            ContentKey(ContentKind.METADATA, record.key),
-            partial(self._rules.shares, record),
-        )
-        seconds = self._network.timeouts.peer_document
-        async with self._document(document, verifier, seconds) as from_peer:
-            if from_peer is not None:
-                return from_peer
-            # Inside the block, so that peers wait for this download and do not start their own.
-            if (body := await download()) is not None:
-                await self._offer(document, verifier, body)
-            return body
-
-    def _new_document(self, key: ContentKey, is_shared: IsShared) -> SharedContent:
-        with contextlib.suppress(OSError):
-            self._folder.mkdir(exist_ok=True)
-        return SharedContent(key, self._folder / secrets.token_hex(8), is_shared)
-
-    @contextlib.asynccontextmanager
-    async def _document(
-        self, content: SharedContent, verifier: DocumentVerifier, seconds: float
-    ) -> AsyncIterator[bytes | None]:
-        """Yield a document from a peer, or None: then peers wait until the block ends."""
-        if self.contents.setdefault(content.id.path, content) is not content:
-            # Another request has entered the same document, and decides what peers get.
-            yield None
-            return
-        follower = Follower(self._network, content, Wanted(MAX_DOCUMENT_SIZE))
-        try:
-            body = None
-            # Documents from peers pass through the disk. If that fails, upstream's do not have to.
-            with contextlib.suppress(DiskFull, HomeNotWritable, OSError):
-                body = await self._read_document(follower, content, verifier, seconds)
-            yield body
-        finally:
-            # Neither a peer nor the caller has brought it, so peers must stop waiting.
-            if content.id.path not in self._document_sizes:
-                self._release(content.id.path)
-
-    async def _read_document(
-        self, follower: Follower, content: SharedContent, verifier: DocumentVerifier, seconds: float
-    ) -> bytes | None:
-        sink = _DocumentSink(content.path)
-        try:
-            async with asyncio.timeout(seconds):
-                while await follower.read(sink):
-                    data = content.path.read_bytes() if sink.position else b""
-                    if data:
-                        body = await asyncio.to_thread(verifier.unpack, data)
-                        if body is not None:
-                            self._retain(content)
-                            return body
-                    # It is empty or forged. Another peer may have the right one.
-                    follower.reject()
-                    await sink.discard()
-        except TimeoutError:
-            if (last := follower.source) is not None:
-                # A peer that is still waiting for the document may have a slow upstream.
-                penalty = SLOW_PENALTY if last.stage is Stage.COMPLETE else 0
-                self._table.exclude(last.peer, "too slow", penalty)
-        await sink.discard()
-        return None
-
-    async def _offer(self, new: SharedContent, verifier: DocumentVerifier, body: bytes) -> bool:
-        """Keep a document from upstream; return False if peers could not verify it."""
-        if (data := await asyncio.to_thread(verifier.pack, body)) is None:
-            return False
-        content = self.contents.get(new.id.path, new)
-        # An entry that waits for upstream is filled. Any other is complete, or is being written
-        # with the bytes of a peer.
-        is_unfilled = content is new or content.stage is Stage.FETCHING
-        if is_unfilled and len(data) <= MAX_DOCUMENT_SIZE:
-            self.contents[content.id.path] = content
-            try:
-                content.path.write_bytes(data)
-            except OSError:
-                self._release(content.id.path)
-            else:
-                self._retain(content)
-        return True
-
-    def _retain(self, content: SharedContent) -> None:
-        """Offer a complete document to peers, and delete the oldest ones to make room."""
-        content.stage, sizes = Stage.COMPLETE, self._document_sizes
-        sizes[content.id.path] = content.available()
-        while len(sizes) > MAX_DOCUMENTS or sum(sizes.values()) > MAX_FOLDER_SIZE:
-            self._release(next(iter(sizes)))
-
-    def _release(self, path: str) -> None:
-        """Stop passing a document on, and delete it."""
-        self._document_sizes.pop(path, None)
-        if (content := self.contents.pop(path, None)) is not None:
-            with contextlib.suppress(OSError):
-                content.path.unlink()
-
 
 class _PeerReader(BlobReader):
     """All peers together, as one source of a download."""
@@ -348,26 +218,3 @@ class _NotShared(BlobReader):
 
     async def read(self, sink: Sink, *, last_resort: bool) -> bool:  # noqa: ARG002
         return False
-
-
-class _DocumentSink:
-    """A `Sink` for a document, which has no other source to compare peers with."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self.position = 0
-
-    def start(self, size: int | None) -> None:
-        pass
-
-    async def write(self, data: bytes) -> None:
-        with disk_errors(self._path), self._path.open("ab") as file:
-            file.write(data)
-        self.position += len(data)
-
-    async def discard(self) -> None:
-        self._path.unlink(missing_ok=True)
-        self.position = 0
-
-    async def sample(self, offset: int, length: int) -> None:
-        pass

@@ -1,4 +1,4 @@
-"""Get one file or document from peers, while passing it on.
+"""Get one file from peers, while passing it on.
 
 A peer that knows the content is in one of three stages: it has all of it (COMPLETE), gets it from
 upstream (FETCHING), or gets it from another peer or still looks for one (FOLLOWING). For each file,
@@ -79,15 +79,12 @@ UPSTREAM_ERRORS = (FileNotFound, UpstreamInvalid, UpstreamUnavailable)
 
 @dataclass(slots=True)
 class Wanted:
-    """Content of at most `limit` bytes.
-
-    A file may have `leaves`, and be rebuilt from `recipes`.
-    """
+    """A file of at most `limit` bytes. It may have `leaves`, and be rebuilt from `recipes`."""
 
     limit: int
-    is_size_known: bool = False
-    leaves: Callable[[], Awaitable[list[Extent]]] | None = None
-    recipes: deltas.Recipes | None = None
+    is_size_known: bool
+    leaves: Callable[[], Awaitable[list[Extent]]]
+    recipes: deltas.Recipes
 
 
 class Follower:
@@ -243,8 +240,8 @@ class Follower:
     async def _rebuild(self, source: PeerHolding) -> bool:
         """Write the file from a delta; return False if there is none, or it is not worth it."""
         peer, recipes, size = source.peer, self._wanted.recipes, source.available
-        if recipes is None or not source.recipe:
-            # It is a document, or the peer keeps the file whole.
+        if not source.recipe:
+            # The peer keeps the file whole.
             return False
         if not deltas.MIN_SIZE < size <= self._wanted.limit:
             # A small file is not worth the round trips, and one above the limit is a lie.
@@ -321,7 +318,7 @@ class Follower:
 
     async def _expect_leaves(self) -> None:
         """Verify each leaf from here on, if a followed index gives the CID of the file."""
-        if self._leaves is None and self._wanted.leaves is not None:
+        if self._leaves is None:
             # They are looked up once. If that fails, the SHA-256 at the end has to do.
             self._leaves = []
             with contextlib.suppress(*UPSTREAM_ERRORS, TimeoutError):

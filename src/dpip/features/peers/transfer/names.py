@@ -47,6 +47,6 @@ class PeerFileNames:
                 network.table.exclude(peer, error.message)
 
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(network.timeouts.peer_document):
+            async with asyncio.timeout(network.timeouts.peer_names):
                 await asyncio.gather(*map(ask, network.table.usable()))
         return found

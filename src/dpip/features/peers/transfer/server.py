@@ -1,8 +1,8 @@
 """Answers to peers: greetings, and pieces of content by hash.
 
     GET  /peer/v1/hello           the node's ID; in a cluster also the nodes that it knows
-    HEAD /peer/v1/KIND/PREFIX     `dpip-holding: STAGE BYTES [RECIPE]` of a file or its metadata
-    GET  /peer/v1/KIND/PREFIX     the same, with a piece from `dpip-offset` on
+    HEAD /peer/v1/file/PREFIX     `dpip-holding: STAGE BYTES [RECIPE]` of a file
+    GET  /peer/v1/file/PREFIX     the same, with a piece from `dpip-offset` on
     GET  /peer/v1/blocks/PREFIX   the blocks in `dpip-blocks`, if they belong to that file's recipe
     GET  /peer/v1/stored/PREFIX   the prefixes of the stored files of that file's project
     GET  /peer/v1/name/PREFIX     the name of a stored file on upstream, or on the `dpip-index`
@@ -19,7 +19,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hmac
-import io
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
@@ -58,7 +57,7 @@ PAUSES = (0.01, 0.02, 0.04, 0.08, 0.1, 0.1, 0.15)
 
 @dataclass(slots=True)
 class SharedContent:
-    """A document or a growing file, which callers can read from `path` if `is_shared` agrees."""
+    """A growing file, which callers can read from `path` if `is_shared` agrees."""
 
     id: ContentKey
     path: Path
@@ -73,7 +72,7 @@ class SharedContent:
             size = self.path.stat().st_size
         except OSError:
             return 0
-        return size if self.stage is Stage.COMPLETE else max(0, size - 1)
+        return max(0, size - 1)
 
 
 class SharedArchives(Protocol):
@@ -81,10 +80,6 @@ class SharedArchives(Protocol):
 
     async def find(self, prefix: str, knows: KnowsKey) -> tuple[str, int] | None:
         """Return hash and size of an archive."""
-        ...
-
-    async def metadata(self, prefix: str, knows: KnowsKey) -> bytes | None:
-        """Return the metadata file of a wheel."""
         ...
 
     async def siblings(self, prefix: str, knows: KnowsKey) -> list[str]:
@@ -179,10 +174,9 @@ class PeerServer:
                 body = (await self._archives.name_on(index_url, found[0])).encode()
         elif kind == ContentKind.BLOCKS:
             body = await self._blocks(prefix, knows, header(request, b"dpip-blocks") or "")
-        elif piece := await self._arriving(request, knows) or await self._stored(
-            request, knows, kind
-        ):
-            return piece
+        elif kind == ContentKind.FILE:
+            piece = await self._arriving(request, knows) or await self._stored(request, knows)
+            return piece or _found_or_empty(b"")
         return _found_or_empty(body)
 
     def _hello(self, request: Request, audience: str) -> bytes:
@@ -228,16 +222,13 @@ class PeerServer:
         for pause in PAUSES:
             has_ended = content.id.path not in self._contents
             has_piece = content.available() >= offset + MIN_PIECE
-            if has_ended or has_piece or content.stage is Stage.COMPLETE:
+            if has_ended or has_piece:
                 return
             await asyncio.sleep(pause)
 
-    async def _stored(self, request: Request, knows: KnowsKey, kind: str) -> Response | None:
+    async def _stored(self, request: Request, knows: KnowsKey) -> Response | None:
         prefix = request["path"][-PREFIX_LENGTH:]
-        if kind == ContentKind.METADATA and (body := await self._archives.metadata(prefix, knows)):
-            holding = Stage.COMPLETE, len(body)
-            return _piece(request, io.BytesIO(body), holding, is_local=False)
-        if kind != ContentKind.FILE or (found := await self._archives.find(prefix, knows)) is None:
+        if (found := await self._archives.find(prefix, knows)) is None:
             return None
         sha256, size = found
         if request.method == "HEAD":
