@@ -80,7 +80,6 @@ def _features(core: NodeCore) -> Features:
         rules=guard.rules,
         verdicts=guard.news.handler,
         heads=published.heads,
-        leaves=published.followed.leaves,
     )
     team = TeamService(core, guard, peers.koi_node.key)
     web = WebService(core, guard, peers, team)

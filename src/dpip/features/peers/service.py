@@ -28,7 +28,6 @@ from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 from koinode.signing import key_id
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
     from concurrent.futures import Future
 
     from prometheus_client import Metric
@@ -36,7 +35,6 @@ if TYPE_CHECKING:
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.features.peers.news.index_heads import IndexHeads
     from dpip.features.peers.peer import PeerStatus
-    from dpip.ipfs.unixfs import Extent
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
     from dpip.node.extensions import LiveSettings
@@ -60,7 +58,7 @@ class PeersService(Service, Explainer):
 
     The keyword arguments are what other features tell peers or take from them: `rules` say which
     files are blocked, and `verdicts` handles news of blocks. `heads` are those of published
-    indexes, and `leaves` returns the leaves of a file's CID if such an index has the file.
+    indexes.
     """
 
     def __init__(
@@ -72,7 +70,6 @@ class PeersService(Service, Explainer):
         rules: ReleaseRules,
         verdicts: KnowledgeHandler,
         heads: IndexHeads,
-        leaves: Callable[[str], Awaitable[list[Extent]]],
     ) -> None:
         settings, stored = core.settings, core.stored
         self._core = core
@@ -82,13 +79,7 @@ class PeersService(Service, Explainer):
         self.network = PeerNetwork(graph, settings.timeouts)
         self._recipes = Recipes(stored.leaves, core.access.public_blocks.has)
         shared = PeerAccess(core, rules)
-        self.exchange = PeerExchange(
-            self.network,
-            shared,
-            self._recipes,
-            traffic=core.traffic,
-            leaves=leaves,
-        )
+        self.exchange = PeerExchange(self.network, shared, self._recipes, traffic=core.traffic)
         self.file_names = PeerFileNames(self.network, core.defaults)
         server = PeerServer(self.network, self.exchange.contents, shared, self._recipes)
         self.port = PeerPort(settings, self.network, server.on_peer_port)

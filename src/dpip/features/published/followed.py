@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.disk import ArchiveBlockstore
     from dpip.ipfs.remote import Dial
-    from dpip.ipfs.unixfs import Extent
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
 
@@ -126,14 +125,6 @@ class FollowedIndexes:
         saved = (merged.SavedListings(one.folder(self.settings.home)) for one in merged_ones)
         listings = filter(None, (each.get(name) for each in saved))
         return {file: why for listing in listings for file, why in listing.refused.items()}
-
-    async def leaves(self, url: str) -> list[Extent]:
-        """Return the leaves of the CID of the file at a URL; none unless an index lists it."""
-        for publisher in reversed(self.publishers):
-            if copy := await asyncio.to_thread(publisher.published_url, url):
-                return await self.indexes[0].leaves(copy)
-        is_published = self.indexes and url.startswith("ipfs://")
-        return await self.indexes[0].leaves(url) if is_published else []
 
     def start_search(self) -> None:
         """Search for heads in the background; pages of an index without one wait for that."""

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.features.published.followed import FollowedIndexes
-    from dpip.ipfs.unixfs import Extent
     from dpip.node.core import NodeCore
     from dpip.node.index import StandInFiles
     from dpip.settings import Settings
@@ -103,10 +102,6 @@ class FollowedLayer(UpstreamLayer, Explainer):
         for publisher in self.following.publishers:
             found |= await publisher.available(record.project, self._core.stored.catalog)
         return found
-
-    async def leaves(self, url: str) -> list[Extent]:
-        """Return the leaves of the CID of the file at a URL; none if the CID is unknown."""
-        return await self.following.leaves(url)
 
     def left_out(self, names: list[str]) -> Refusal | None:
         """Return a file for which a followed index and upstream have different hashes."""

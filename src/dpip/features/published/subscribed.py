@@ -20,7 +20,7 @@ from msgspec import structs
 
 from dpip.cache.protocols import is_filtering
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
-from dpip.ipfs import RAW, unixfs
+from dpip.ipfs import unixfs
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
 from dpip.ipfs.remote import in_thread
 from dpip.simple.client import Fetched, FileStream, Range
@@ -50,8 +50,6 @@ READ_AHEAD = 8
 """Blocks of a file that are fetched in parallel."""
 HEAD_POLL = 0.05
 MAX_PROJECTS = 5_000_000
-MAX_LEAF_SIZE = 2**21
-MAX_LEAVES = 2**16
 SCHEME = "ipfs://"
 
 
@@ -219,19 +217,6 @@ class PublishedIndex:
         cid = await self._run(lambda: self._resolve(url))
         size = await self._run(lambda: unixfs.size(self._store, cid))
         return await self._range(cid, offset, min(size, offset + length), size)
-
-    async def leaves(self, url: str) -> list[unixfs.Extent]:
-        """Return the raw leaves of a file without reading them; none if it has another layout."""
-
-        def read() -> list[unixfs.Extent]:
-            cid, found = self._resolve(url), list[unixfs.Extent]()
-            for leaf in unixfs.extents(self._store, cid) if cid.codec != RAW else ():
-                if leaf.data is not None or leaf.length > MAX_LEAF_SIZE or len(found) > MAX_LEAVES:
-                    return []
-                found.append(leaf)
-            return found
-
-        return await self._run(read)
 
     async def _range(self, cid: CID, start: int, stop: int, size: int) -> Range:
         data = await self._run(lambda: b"".join(unixfs.read(self._store, cid, start, stop)))

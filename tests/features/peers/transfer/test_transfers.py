@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import time
 
 import pytest
 from starlette.requests import Request
@@ -28,12 +27,7 @@ from dpip.cli.main import main
 from dpip.compose import build
 from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.client import HELLO
-from dpip.features.published import ipfs_content
-from dpip.features.published.publish import ProjectChange, Publisher
-from dpip.features.published.tree import PublishedFile, put_file
-from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.settings import Settings
-from dpip.simple.model import File, Project
 from dpip.simple.page import PageRequest
 
 HEDGING = patient(peer_progress=0.15)
@@ -317,33 +311,6 @@ def test_peers_cannot_occupy_all_threads(run: Run, monkeypatch: pytest.MonkeyPat
         monkeypatch.setattr(PeerAccess, "siblings", siblings)
         await asyncio.gather(*(local.get(url + SIBLINGS, **local.proof(url)) for _ in range(10)))
         assert events == ["start", "end"] * 10
-
-    run(scenario)
-
-
-@pytest.mark.parametrize("mode", ["", "only:"])
-def test_with_a_known_cid_only_verified_leaves_are_passed_on(run: Run, mode: str) -> None:
-    async def scenario(local: LocalNetwork) -> None:
-        leaf, key = 2**20, PrivateKey.from_seed(bytes(32))
-        peer = await local.fake(FakePeer("fetching", DEMO.content[:leaf] + bytes(1000)))
-        url = await local.node(followed_indexes=(mode + key.name.encode("k"),))
-        node = local.nodes[url]
-        link = put_file(node.stored.blocks, DEMO.content)
-        page = Project("demo", (File(DEMO.filename, "", {"sha256": DEMO.sha256}),), ("1.0",))
-        files = {DEMO.filename: PublishedFile(link.cid, link.tsize, DEMO.metadata)}
-        with contextlib.closing(
-            Publisher(local.folder / "state", node.stored.blocks, key)
-        ) as index:
-            head = index.publish([ProjectChange("demo", "1", page, files)], time.time_ns())
-        ipfs_content.records(node.settings).put(key.name, head.record.raw, time.time_ns())
-
-        install = asyncio.create_task(local.install(url))
-        await until_async(lambda: len(peer.seen) > 2)
-        is_verified = await local.get(url + PIECES, **local.proof(url)) == DEMO.content[: leaf - 1]
-        assert is_verified
-        peer.content = peer.content.ljust(SIZE)
-        await install
-        assert node.core.traffic.total["peers"] == leaf
 
     run(scenario)
 

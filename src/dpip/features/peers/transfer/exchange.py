@@ -27,14 +27,13 @@ from dpip.features.peers.transfer.server import SharedContent
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection
+    from collections.abc import Callable, Collection
 
     from dpip.cache.files.sources import FileRequest, Sink
     from dpip.cache.files.traffic import Traffic
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.deltas import Recipes
-    from dpip.ipfs.unixfs import Extent
     from dpip.store.catalog.file_records import FileRecord
 
 
@@ -60,20 +59,10 @@ class SharingRules(Protocol):
 
 
 class PeerExchange:
-    """The transfers of one node: a `BlobSource` for files.
-
-    `leaves` returns the leaves of the CID of the
-    file at a URL, or none if it is unknown.
-    """
+    """The transfers of one node: a `BlobSource` for files."""
 
     def __init__(
-        self,
-        network: PeerNetwork,
-        rules: SharingRules,
-        recipes: Recipes,
-        *,
-        traffic: Traffic,
-        leaves: Callable[[str], Awaitable[list[Extent]]],
+        self, network: PeerNetwork, rules: SharingRules, recipes: Recipes, *, traffic: Traffic
     ) -> None:
         self.contents: dict[str, SharedContent] = {}
         """What peers can read before it is stored, by the path of their requests."""
@@ -82,7 +71,6 @@ class PeerExchange:
         self._rules = rules
         self._recipes = recipes
         self._traffic = traffic
-        self._leaves = leaves
         self._claims: set[tuple[Peer, str]] = set()
         """Peers, each with a file that it has listed as stored."""
 
@@ -110,8 +98,7 @@ class PeerExchange:
             partial(self._rules.shares, record),
         )
         limit = min(record.size or request.max_size, request.max_size)
-        leaves = partial(self._leaves, record.url)
-        wanted = Wanted(limit, bool(record.size), leaves, self._recipes)
+        wanted = Wanted(limit, bool(record.size), self._recipes)
         self.contents[content.id.path] = content
         follower = Follower(self._network, content, wanted)
         return _PeerReader(self._network, follower, partial(self._end_file, content, follower))

@@ -14,10 +14,9 @@ it tries a delta first (`deltas.py`). No claim of a peer is believed for long:
   source, which continues from the byte at which it stands.
 - If little arrives, the node goes to the start of the chain. If that is slow as well, it takes
   another peer that is further. Without one, `cache/files/hedging.py` decides.
-- If the file's CID is known, only verified leaves are written and passed on. A lie costs one leaf.
-- Otherwise a lie shows at the end, and the last peer may only have passed it on. So the node starts
-  again, and now reads only from peers that claim to have verified the content. A peer that sends
-  wrong bytes with this claim is excluded.
+- A lie shows at the end, and the last peer may only have passed it on. So the node starts again,
+  and now reads only from peers that claim to have verified the content. A peer that sends wrong
+  bytes with this claim is excluded.
 """
 
 from __future__ import annotations
@@ -38,20 +37,18 @@ from dpip.features.peers.peer import PeerFailed
 from dpip.features.peers.protocol import PeerHolding, Stage
 from dpip.features.peers.transfer import deltas
 from dpip.features.peers.transfer.rules import ancestors, choose_source, ranked_before
-from dpip.features.peers.transfer.verification import LeafVerifier
 from dpip.home import disk_errors
 from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Iterable
 
     from dpip.cache.files.sources import Sink
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.server import SharedContent
-    from dpip.ipfs.unixfs import Extent
 
 log = logging.getLogger(__name__)
 MAX_SKIPPED = 6
@@ -79,11 +76,10 @@ UPSTREAM_ERRORS = (FileNotFound, UpstreamInvalid, UpstreamUnavailable)
 
 @dataclass(slots=True)
 class Wanted:
-    """A file of at most `limit` bytes. It may have `leaves`, and be rebuilt from `recipes`."""
+    """A file of at most `limit` bytes. It may be rebuilt from `recipes`."""
 
     limit: int
     is_size_known: bool
-    leaves: Callable[[], Awaitable[list[Extent]]]
     recipes: deltas.Recipes
 
 
@@ -108,8 +104,6 @@ class Follower:
         self._suspect: Peer | None = None
         """The peer that is to blame if the content is wrong, if that is certain."""
         self._deltas_tried: set[Peer] = set()
-        self._leaves: list[Extent] | None = None
-        self._verifier: LeafVerifier | None = None
         self._written = 0
         """The bytes in the sink that are from peers."""
         self._stalls = 0
@@ -296,12 +290,11 @@ class Follower:
         # Its delta was too slow.
         if peer in self._skipped:
             return False
-        await self._expect_leaves()
         meter = hedging.RateMeter(self._period, time.monotonic(), max(0, self._progress(source)))
         is_before = peer in self._peers_before()
         while (holding := await self._read(source)) is not None:
             source = self.source = holding
-            if source.stage is Stage.COMPLETE and self._position >= source.available:
+            if source.stage is Stage.COMPLETE and self._sink.position >= source.available:
                 return True
             if source.stage is Stage.FOLLOWING and not is_before:
                 # The peer has lost its own source, and comes after this node in the order. It may
@@ -315,21 +308,6 @@ class Follower:
         if self._broken_offers[peer] > 1:
             self._skip(peer, SLOW_PENALTY, "it does not send what it offers")
         return False
-
-    async def _expect_leaves(self) -> None:
-        """Verify each leaf from here on, if a followed index gives the CID of the file."""
-        if self._leaves is None:
-            # They are looked up once. If that fails, the SHA-256 at the end has to do.
-            self._leaves = []
-            with contextlib.suppress(*UPSTREAM_ERRORS, TimeoutError):
-                async with asyncio.timeout(self._client.timeout):
-                    self._leaves = await self._wanted.leaves()
-        self._verifier = LeafVerifier.at(self._leaves or (), self._sink.position)
-
-    @property
-    def _position(self) -> int:
-        """Bytes that have arrived, including those of an incomplete leaf."""
-        return self._sink.position + (len(self._verifier.pending) if self._verifier else 0)
 
     @property
     def _size(self) -> int:
@@ -347,15 +325,15 @@ class Follower:
     def _progress(self, source: PeerHolding) -> int:
         """Return a number that grows by the bytes that arrive here, or at a peer we wait for."""
         # Nothing arrives here either while the peer is catching up with what this node has.
-        if self._awaits_verification(source) or source.available < self._position:
+        if self._awaits_verification(source) or source.available < self._sink.position:
             # Only a claim, so it must not be able to grow for long.
             return min(source.available, self._size or UNCHECKED_SIZE)
-        return self._position
+        return self._sink.position
 
     async def _read(self, source: PeerHolding) -> PeerHolding | None:
         """Request one piece; return how far the peer is, or None if it is no source any more."""
         await self._find_size()
-        position = self._position
+        position = self._sink.position
         offset = _BEYOND_THE_END if self._awaits_verification(source) else position
         try:
             holding = await self._client.read(source.peer, self._content.id, offset, self._receive)
@@ -370,7 +348,7 @@ class Follower:
         if holding is None and source.stage is Stage.COMPLETE:
             # It offers the file from its catalog, but may have lost it. That needs no penalty.
             self._skipped.add(source.peer)
-        if self._position == position:
+        if self._sink.position == position:
             # An honest peer waits before it sends nothing; another one must not keep us busy.
             await asyncio.sleep(0.01)
         return holding
@@ -396,19 +374,8 @@ class Follower:
             self._skip(peer, LIE_PENALTY, "unverified bytes")
             raise PeerFailed("unverified bytes were not requested")
         self._senders.add((peer, source.stage))
-        # The leaves before a wrong one are right, and are written in spite of the error.
-        pieces: list[bytes] = []
-        try:
-            pieces += self._verifier.feed(data) if self._verifier else [data]
-        except IpfsError as error:
-            # A peer that does not know the CID cannot verify what it passes on.
-            penalty = LIE_PENALTY if source.stage is Stage.COMPLETE else 0
-            self._skip(peer, penalty, "wrong hash")
-            raise PeerFailed(str(error)) from None
-        finally:
-            if verified := b"".join(pieces):
-                self._written += len(verified)
-                await self._sink.write(verified)
+        self._written += len(data)
+        await self._sink.write(data)
 
     async def _gives_up(self, source: PeerHolding, meter: hedging.RateMeter, progress: int) -> bool:
         """Return whether to choose again, because too little arrives from a peer."""
