@@ -8,7 +8,7 @@ RUN command -v cc \
     || (apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev) \
     || echo "no compiler: building without the C extension"
 ARG PIP_INDEX_URL
-ARG EXTRAS=readme
+ARG EXTRAS
 COPY . /source
 # Dependencies get the versions that dpip is tested with.
 RUN sed -n 's/^\([a-z0-9].*\) \\$/\1/p' /source/locks/dev.txt > /tmp/versions.txt \

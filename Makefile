@@ -183,7 +183,7 @@ INTEL_MAC := sys_platform == 'darwin' and platform_machine == 'x86_64'
 lock: $(STAMP)
 	mkdir -p $(INTO)/peers
 	$(RESOLVE) --python-version 3.11 --required-environment "$(INTEL_MAC)" \
-		'.[object-store,readme]' --group dev \
+		'.[object-store]' --group dev \
 		--no-emit-package dpip --no-emit-package koinode --output $(INTO)/dev.txt
 	for input in locks/peers/*.in; do \
 		peer=$$(basename $$input .in); \

@@ -26,7 +26,7 @@ from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.node.core import TRAFFIC_MARK
 from dpip.store.catalog.catalog import Catalog
 
-MIRRORED = ("attrs", "cffi", "docutils", "idna", "markupsafe", "multidict", "platformdirs", "yarl")
+MIRRORED = ("attrs", "cffi", "h11", "idna", "markupsafe", "multidict", "platformdirs", "yarl")
 SHARED = ("zstandard", "uvloop", "filelock", "aiohttp", "cryptography", "msgspec", "jinja2")
 README = """\
 Summary: Invoices, taxes and payment reminders for Acme's services

@@ -58,7 +58,7 @@ def missing(wanted: list[str], lock: Path) -> list[str]:
 def test_the_lock_holds_what_the_project_asks_for() -> None:
     extras = PROJECT["project"]["optional-dependencies"]
     wanted = [*PROJECT["build-system"]["requires"], *KOINODE["dependencies"]]
-    wanted += [*extras["object-store"], *extras["readme"], *in_groups()]
+    wanted += [*extras["object-store"], *in_groups()]
     assert not missing(wanted, LOCKS / "dev.txt"), "run `make lock`"
 
 

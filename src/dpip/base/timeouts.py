@@ -110,8 +110,6 @@ class Timeouts(NamedTuple):
     web_search: float = 1.0
     """For the search index of the web page; other views wait a fraction. Then they show what has
     been indexed so far."""
-    web_readme: float = 10.0
-    """For a README to be formatted. Then it is shown as plain text."""
     quiet_store: float = 10.0
     """For another new file, because installs come in bursts. Then store maintenance begins."""
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
 import re
@@ -29,8 +28,6 @@ from dpip.cache.files.traffic import HOUR, Traffic
 from dpip.features.web.application import MAX_STREAMS
 from dpip.features.web.commands import addresses
 from dpip.features.web.display import plot_week
-from dpip.features.web.markup import to_html
-from dpip.features.web.readme import ReadmeRenderer
 from dpip.settings import Settings
 from dpip.simple.archive_metadata import parse_metadata
 
@@ -38,7 +35,7 @@ PUBLIC = release(
     "pyyaml",
     "6.0",
     "Summary: Parser <script>alert(1)</script>\nProject-URL: Home, javascript:alert(1)\n"
-    "Requires-Dist: idna>=3\n\nIt is **fast**.\n",
+    "Requires-Dist: idna>=3\n\nIt is **fast**. <script>alert(2)</script>\n",
 )
 PRIVATE = release("acme-tool", "1.0", "Summary: A secret parser\nRequires-Dist: PyYAML\n")
 HOSTILE = {
@@ -46,8 +43,6 @@ HOSTILE = {
     "surrogate": r'Requires-Dist: a; os_name == "\ud800"',
     "quotes": r'Requires-Dist: a; os_name == "\x22\x27"',
     "digits": "Requires-Dist: a<2,>=" + "9" * 5000,
-    "unclosed": "Description-Content-Type: text/markdown\n\n"
-    f'<p><a href="https://a.example/{"x" * 10_000}">{"<p>x" * 300}',
 }
 
 
@@ -86,7 +81,7 @@ class TestRunningNode:
     def test_a_project_page(self, running: LocalNode) -> None:
         assert "GitHub yaml/py" in text(running, "/project/PyYAML")
         page = text(running, "/project/pyyaml/")
-        for part in ("pyyaml==6.0", "<strong>fast", "From upstream", "idna", "acme-tool", "7.0"):
+        for part in ("pyyaml==6.0", "**fast**", "From upstream", "idna", "acme-tool", "7.0"):
             assert part in page
         assert f'href="/files/{PUBLIC.sha256}/{PUBLIC.filename}"' in page
         assert "<script>alert" not in page
@@ -224,40 +219,7 @@ def test_a_node_starts_without_the_libraries_of_the_web_page() -> None:
     code = "import sys, dpip.compose; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     assert "dpip.features.web.site" in loaded
-    assert not {"jinja2", "nh3", "docutils", "markdown_it"}.intersection(loaded)
-
-
-@pytest.mark.parametrize(
-    ("kind", "attack"),
-    [
-        ("markdown", "<script>evil()</script><style>evil{}</style>"),
-        ("markdown", '<p onclick="evil()" id="evil" class="evil" style="evil" data-evil>x</p>'),
-        ("markdown", '<a href="javascript:evil()">x</a> [x](/evil) [x](//evil.example)'),
-        ("markdown", '![](https://evil.example) <form action="evil"><iframe src="evil">'),
-        ("x-rst", f".. include:: {__file__}\n   :literal:"),
-        ("x-rst", f".. csv-table::\n   :file: {__file__}"),
-        ("x-rst", ".. raw:: html\n\n   <b>evil</b>"),
-        ("x-rst", ".. image:: https://evil.example/badge.svg"),
-    ],
-    ids=range(8),
-)
-def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
-    html = to_html(f"**good**\n\n{attack}\n", f"text/{kind}")
-    assert "<strong>good</strong>" in html
-    assert "evil" not in html
-
-
-@pytest.mark.process
-def test_a_readme_is_plain_text_without_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "nh3", None)
-    html = asyncio.run(ReadmeRenderer(timeout=3600).render("# <b>", "text/markdown"))
-    assert "the extra <code>readme</code>" in html
-    assert html.endswith("<pre># &lt;b&gt;</pre>")
-
-
-def test_a_readme_that_takes_too_long_is_plain_text() -> None:
-    html = asyncio.run(ReadmeRenderer(timeout=0).render("<b>", "text/markdown"))
-    assert html == "<pre>&lt;b&gt;</pre>"
+    assert "jinja2" not in loaded
 
 
 def test_only_fields_of_core_metadata_are_parsed() -> None:

@@ -43,7 +43,7 @@ POLICY = (
 )
 PROTECTION = {
     "x-content-type-options": "nosniff",
-    # The URL of a page may contain a private name, and READMEs link to other sites.
+    # The URL of a page may contain a private name, and projects link to other sites.
     "referrer-policy": "no-referrer",
     "cross-origin-resource-policy": "same-origin",
 }

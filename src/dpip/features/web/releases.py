@@ -79,16 +79,6 @@ class ReleaseView:
             return ""
 
     @property
-    def readme(self) -> str:
-        """The source text of the description."""
-        return self.metadata.get("description", "")
-
-    @property
-    def readme_type(self) -> str:
-        """Its content type; the default is that of the core metadata specification."""
-        return self.metadata.get("description_content_type", "text/x-rst")
-
-    @property
     def warnings(self) -> list[str]:
         """What the index says against the release."""
         reasons = {file.yanked for file, _ in self.files if file.yanked is not None}

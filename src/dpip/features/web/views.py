@@ -23,7 +23,6 @@ from dpip.features.team.overview import about_members
 from dpip.features.team.status import rules_age
 from dpip.features.web.display import plot_week
 from dpip.features.web.network import PeerView, arrange, read_peers
-from dpip.features.web.readme import ReadmeRenderer
 from dpip.features.web.releases import ReleaseReader
 from dpip.features.web.search import SearchIndex
 from dpip.features.web.visitors import may_describe
@@ -63,7 +62,6 @@ class Views:
         self._releases = ReleaseReader(site.stored, partial(may_describe, site.index))
         self._search = SearchIndex(self._catalog, self._releases.read)
         self._timeouts = site.settings.timeouts
-        self._readmes = ReadmeRenderer(self._timeouts.web_readme)
         self._thread = ThreadPoolExecutor(1, "web")
         self._indexing: asyncio.Task[None] | None = None
         self._coverage: tuple[float, queue.Coverage] | None = None
@@ -148,15 +146,11 @@ class Views:
                 f"this node does not have {name} {version}"[:200].strip(),
                 hint="a project appears here after its first install through the node",
             )
-        readme, is_complete = await asyncio.gather(
-            self._readmes.render(release.readme, release.readme_type),
-            self._update_index(self._timeouts.web_search / 5),
-        )
+        is_complete = await self._update_index(self._timeouts.web_search / 5)
         notices = await self.run(self._site.guard.guard.notices, name)
         needs = [need.name for need in release.needs]
         return "project", {
             "release": release,
-            "readme": readme,
             "is_complete": is_complete,
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
