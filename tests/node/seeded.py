@@ -133,5 +133,5 @@ def seeded(
         shop = "Summary: Acme's web shop\nRequires-Dist: acme-billing\n"
         for archive in (release("acme-shop", "5.1.0", shop), *uploads):
             assert upload(office, secret, archive)[0] == 200
-        until(lambda: b"2.4.0" in fetch(f"{office.url}/search?q=billing"))
+        until(lambda: b"2.4.0" in fetch(f"{office.simple}acme-billing/"))
         yield office, index

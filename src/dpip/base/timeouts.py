@@ -107,9 +107,6 @@ class Timeouts(NamedTuple):
     """For the first copy of the OSV feeds. Then requests are answered without it."""
     refusal_reason: float = 5.0
     """For the page that tells why an install has failed. Then no reason is given."""
-    web_search: float = 1.0
-    """For the search index of the web page; other views wait a fraction. Then they show what has
-    been indexed so far."""
     quiet_store: float = 10.0
     """For another new file, because installs come in bursts. Then store maintenance begins."""
 

@@ -94,22 +94,22 @@ def test_search_and_copy_by_keyboard(page: Page, office: Office) -> None:
     page.keyboard.press("Enter")
     copied = until(lambda: page.evaluate("navigator.clipboard.readText()"))
     assert copied == f"uv pip install --default-index {office[0].url}/simple/ -r requirements.txt"
-    page.keyboard.type("/invoi")
-    expect(page.locator("#found .lead")).to_have_text("1 project on this node for “invoi”")
+    page.keyboard.type("/acme-b")
+    expect(page.locator("#found .lead")).to_have_text("1 project on this node for “acme-b”")
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     expect(page.locator("h1")).to_have_text("acme-billing 2.4.0")
-    expect(page.locator("#required-by")).to_contain_text("acme-shop")
 
 
 def test_the_overview_is_live_and_keeps_the_focus(page: Page, office: Office) -> None:
     running, index = office
     page.goto("/")
-    page.get_by_role("link", name="All packages").focus()
+    stored = page.locator("#figures").inner_text()
+    page.get_by_role("link", name="Packages").focus()
     index.add("fresh", release("fresh", "1.0"))
     download(running, index, "fresh")
-    expect(page.locator("#recent")).to_contain_text("fresh")
-    expect(page.get_by_role("link", name="All packages")).to_be_focused()
+    expect(page.locator("#figures")).not_to_have_text(stored, use_inner_text=True)
+    expect(page.get_by_role("link", name="Packages")).to_be_focused()
 
 
 def test_peers_and_mirror(page: Page) -> None:

@@ -62,7 +62,7 @@ def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> It
         download(running, index, "pyyaml")
         assert upload(running, token(running), PRIVATE)[0] == 200
         running.wait_until_idle()
-        assert found(running, "parser") == ["acme-tool", "pyyaml"]
+        assert found(running, "") == ["acme-tool", "pyyaml"]
         yield running
 
 
@@ -81,7 +81,7 @@ class TestRunningNode:
     def test_a_project_page(self, running: LocalNode) -> None:
         assert "GitHub yaml/py" in text(running, "/project/PyYAML")
         page = text(running, "/project/pyyaml/")
-        for part in ("pyyaml==6.0", "**fast**", "From upstream", "idna", "acme-tool", "7.0"):
+        for part in ("pyyaml==6.0", "**fast**", "From upstream", "idna", "7.0"):
             assert part in page
         assert f'href="/files/{PUBLIC.sha256}/{PUBLIC.filename}"' in page
         assert "<script>alert" not in page
@@ -93,10 +93,24 @@ class TestRunningNode:
         assert "TOKEN" not in text(running, "/project/pyyaml/")
 
     def test_search(self, running: LocalNode) -> None:
-        assert found(running, "YAM") == ["pyyaml"]
-        assert found(running, "secret+pars") == found(running, "acme_t") == ["acme-tool"]
-        for query in ("%22", "a+OR+NEAR(", "*", "%00%ff", "yaml&page=" + "9" * 30):
+        assert found(running, "PyYA") == found(running, "&from=p")[:1] == ["pyyaml"]
+        assert found(running, "acme_t") == ["acme-tool"]
+        for query in ("%22", "a+OR+NEAR(", "*", "%25", "%00%ff", "py&from=z"):
             assert found(running, query) == []
+
+    def test_a_long_list_has_pages(
+        self, running: LocalNode, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr("dpip.features.web.views.PAGE_SIZE", 1)
+        assert found(running, "") == ["acme-tool"]
+        [link] = re.findall(r'href="/search\?q=([^"]*)">Next page', text(running, "/search"))
+        following = found(running, link.replace("&amp;", "&"))
+        assert len(following) == 1
+        assert following != ["acme-tool"]
+
+    def test_a_requirement_links_to_its_project_if_that_is_here(self, running: LocalNode) -> None:
+        assert 'href="/project/pyyaml/"' in text(running, "/project/acme-tool/")
+        assert 'href="/project/idna/"' not in text(running, "/project/pyyaml/")
 
     def test_a_visit_does_not_ask_upstream(self, running: LocalNode, index: FixtureIndex) -> None:
         assert ask(running.url, "/project/unseen/").status == 404
@@ -108,7 +122,7 @@ class TestRunningNode:
     def test_strangers_see_only_public_packages(
         self, running: LocalNode, headers: dict[str, str]
     ) -> None:
-        for path in ("/", "/search", "/search?q=parser", "/project/pyyaml/"):
+        for path in ("/search", "/search?q=ac", "/search?from=a"):
             assert "acme" in text(running, path)
             assert "acme" not in text(running, path, **headers)
         assert "pyyaml" in text(running, "/search", **headers)
@@ -154,7 +168,7 @@ def test_hostile_metadata_breaks_neither_page_nor_search(tmp_path: Path) -> None
             index.add(name, release(name, "1.0", f"Summary: Harmless\n{attack}"))
             download(running, index, name)
         running.wait_until_idle()
-        assert found(running, "harmless") == sorted(HOSTILE)
+        assert found(running, "") == sorted(HOSTILE)
         for name in HOSTILE:
             page = text(running, f"/project/{name}/")
             assert len(page) < 2**20, name

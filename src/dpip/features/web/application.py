@@ -126,7 +126,7 @@ class WebPages:
             case []:
                 view = await views.overview(visitor, self._own_url(request))
             case ["search"]:
-                view = await views.search(visitor, query.get("q", ""), query.get("page", ""))
+                view = await views.search(visitor, query.get("q", ""), query.get("from", ""))
             case ["project", name, *version] if len(version) <= 1:
                 view = await views.project(visitor, self._own_url(request), name, *version)
             case ["network", *peer] if len(peer) <= 1:

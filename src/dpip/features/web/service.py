@@ -63,6 +63,6 @@ class WebService(Service):
         return await self._pages.answer(request)
 
     async def aclose(self) -> None:
-        """Delete the search index."""
+        """Stop the work in the background."""
         if self._pages is not None:
             await self._pages.aclose()

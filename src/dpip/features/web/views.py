@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import lru_cache, partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
@@ -24,7 +24,6 @@ from dpip.features.team.status import rules_age
 from dpip.features.web.display import plot_week
 from dpip.features.web.network import PeerView, arrange, read_peers
 from dpip.features.web.releases import ReleaseReader
-from dpip.features.web.search import SearchIndex
 from dpip.features.web.visitors import may_describe
 from dpip.home import Home
 from dpip.simple.names import normalize
@@ -33,20 +32,23 @@ from dpip.simple.routing import project_of, uploads_of
 from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Iterator
 
     from dpip.base.http.public_hosts import PublicHosts
-    from dpip.features.web.search import IsVisible
     from dpip.features.web.site import WebSite
     from dpip.features.web.visitors import Visitor
     from dpip.simple.model import File
 
-log = logging.getLogger(__name__)
 T = TypeVar("T")
 View = tuple[str, dict[str, Any]]
 """The name of a template, and its values."""
 PAGE_SIZE = 40
 MAX_QUERY = 100
+_NAMES = (
+    "SELECT name, source FROM projects WHERE index_url='' AND name>=? AND name<? AND NOT absent"
+    " ORDER BY name LIMIT 1000"
+)
+"""All characters of project names sort between "!" and "~"."""
 MAX_ROWS = 500
 """Members, or rules of one kind, on the page about the team."""
 COUNT_PAUSE = 50
@@ -60,10 +62,7 @@ class Views:
         self._site = site
         self._catalog = site.stored.catalog
         self._releases = ReleaseReader(site.stored, partial(may_describe, site.index))
-        self._search = SearchIndex(self._catalog, self._releases.read)
-        self._timeouts = site.settings.timeouts
         self._thread = ThreadPoolExecutor(1, "web")
-        self._indexing: asyncio.Task[None] | None = None
         self._coverage: tuple[float, queue.Coverage] | None = None
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
@@ -71,11 +70,8 @@ class Views:
         return await asyncio.wrap_future(self._thread.submit(work, *arguments))
 
     async def aclose(self) -> None:
-        """Stop indexing, and delete the search index."""
-        if self._indexing is not None:
-            self._indexing.cancel()
-        await self.run(self._search.close)
-        self._thread.shutdown()
+        """Wait for the work that still reads the catalog."""
+        await asyncio.to_thread(self._thread.shutdown)
 
     async def overview(self, visitor: Visitor, url: str) -> View:
         """Show health and how to use the node; to readers also its activity."""
@@ -86,18 +82,14 @@ class Views:
         values["uv_files"] = await self.run(_uv_files, url, site.defaults.public_hosts)
         values["first_uv"] = FIRST_UV_TEXT
         if visitor.is_reader:
-            recent, alarms, members = [], [], []
+            alarms, members = [], []
             team = site.team.membership.describe() if site.team.membership else None
             # The page must also open on a damaged home: it says what is wrong.
             with suppress(DpipError):
                 alarms = await self.run(site.guard.watch.alarms)
             with suppress(DpipError):
                 members = await site.team.listed_members()
-            with suppress(DpipError):
-                await self._update_index(self._timeouts.web_search / 20)
-                recent = await self.run(self._search.recent, self._visible(visitor), 6)
             values |= {
-                "recent": recent,
                 "alarms": alarms,
                 "team": team and {**team, "rules": rules_age(team)},
                 "members": sum(member.is_invited for member in members),
@@ -116,49 +108,47 @@ class Views:
             raise FileNotFound("this node has no pip, so it does not know the public index")
         return f"{found[name]}\n".encode()
 
-    async def search(self, visitor: Visitor, text: str, page: str) -> View:
-        """Show the projects that match a text; all of them without one."""
+    async def search(self, visitor: Visitor, text: str, start: str) -> View:
+        """Show the projects whose names begin with a text, from the name `start` on."""
         text = text[:MAX_QUERY].strip()
-        number = max(1, int(page[:4])) if page.isdecimal() else 1
-        is_complete = await self._update_index(self._timeouts.web_search)
-        found = await self.run(
-            self._search.find, self._visible(visitor), text, PAGE_SIZE + 1, (number - 1) * PAGE_SIZE
-        )
-        return "search", {
-            "query": text,
-            "results": found[:PAGE_SIZE],
-            "page": number,
-            "has_more": len(found) > PAGE_SIZE,
-            "is_complete": is_complete,
-        }
+        found = self._projects(visitor, normalize(text), start)
+        results = await self.run(list, islice(found, PAGE_SIZE + 1))
+        following = results.pop()[0] if len(results) > PAGE_SIZE else ""
+        return "search", {"query": text, "results": results, "following": following}
+
+    def _projects(self, visitor: Visitor, prefix: str, start: str) -> Iterator[tuple[str, str]]:
+        """Yield name and source of the visible projects with a prefix, in order. Blocks."""
+        routes = self._site.index.routes()
+        # A mirror has too many names to look for a text inside each of them.
+        while rows := self._catalog.read(_NAMES, max(prefix, start), prefix + "~"):
+            for name, source in rows:
+                # Uploads beside upstream's files are found by the page of their project.
+                if name == project_of(name) and visitor.may_see(routes, name, source):
+                    yield name, source
+            start = name + "!"
 
     async def project(self, visitor: Visitor, url: str, name: str, version: str = "") -> View:
         """Show a release. A hidden project is answered like one that is not stored."""
-        name, visible = project_of(normalize(name)), self._visible(visitor)
-        release = None
+        name, release = project_of(normalize(name)), None
         # An extended project may have nothing but uploads here, or this version only among them.
-        for page in (name, uploads_of(name)):
-            record = await self.run(self._catalog.page_record, page)
-            if release is None and record is not None and visible(page, record.source):
+        for page in await self.run(self._visible, visitor, [name, uploads_of(name)]):
+            if release is None:
                 release = await self.run(self._releases.read, page, version)
         if release is None:
             raise ProjectNotFound(
                 f"this node does not have {name} {version}"[:200].strip(),
                 hint="a project appears here after its first install through the node",
             )
-        is_complete = await self._update_index(self._timeouts.web_search / 5)
         notices = await self.run(self._site.guard.guard.notices, name)
         needs = [need.name for need in release.needs]
         return "project", {
             "release": release,
-            "is_complete": is_complete,
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
             "withheld": {one.version: one.kind for one in notices if one.kind in WITHHELD},
             "uploads": await self.run(self._uploads, name) if visitor.is_reader else [],
             "publishers": await self.run(self._releases.publishers, release),
-            "known": await self.run(self._search.known, visible, needs),
-            "needed_by": await self.run(self._search.needed_by, visible, name, PAGE_SIZE),
+            "known": await self.run(self._visible, visitor, needs),
             **_address(url),
         }
 
@@ -211,22 +201,13 @@ class Views:
         uploaders = PrivatePackages(self._site.stored.state).uploaders()
         return [(file, uploaders.get(file.filename, "")) for file in (page.files if page else ())]
 
-    def _visible(self, visitor: Visitor) -> IsVisible:
-        return partial(visitor.may_see, self._site.index.routes())
-
-    async def _update_index(self, max_wait: float) -> bool:
-        """Return whether the search index became current in time. If not, the work goes on."""
-        if self._indexing is None or self._indexing.done():
-            self._indexing = asyncio.create_task(self._index_changes())
-        done, _ = await asyncio.wait([self._indexing], timeout=max_wait)
-        return bool(done)
-
-    async def _index_changes(self) -> None:
-        try:
-            while await self.run(self._search.update):
-                pass
-        except DpipError as error:
-            log.warning("cannot update the search index: %s", error.message)
+    def _visible(self, visitor: Visitor, names: Iterable[str]) -> list[str]:
+        """Return those of the names that have a page which the visitor may see."""
+        routes = self._site.index.routes()
+        stored = (
+            page for page in map(self._catalog.page_record, names) if page and not page.absent
+        )
+        return [page.name for page in stored if visitor.may_see(routes, page.name, page.source)]
 
 
 @lru_cache(maxsize=8)
