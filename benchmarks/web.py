@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from playwright.sync_api import Browser, sync_playwright
+from playwright.sync_api import Browser, ViewportSize, sync_playwright
 from tests.node.seeded import seeded
 
 PAGES = {
@@ -46,14 +46,9 @@ def measure(browser: Browser, url: str) -> list[float]:
         return list(found)
 
 
-def screenshot(
-    browser: Browser, url: str, path: Path, width: int = 1280, *, dark: bool = False
-) -> None:
-    with browser.new_context(
-        viewport={"width": width, "height": 700},
-        color_scheme="dark" if dark else "light",
-        device_scale_factor=1.5,
-    ) as context:
+def screenshot(browser: Browser, url: str, path: Path) -> None:
+    size: ViewportSize = {"width": 1280, "height": 700}
+    with browser.new_context(viewport=size, device_scale_factor=1.5) as context:
         page = context.new_page()
         page.goto(url)
         page.screenshot(path=path, full_page=True)
@@ -81,9 +76,9 @@ def main() -> None:
             medians = (f"{statistics.median(one):.0f}" for one in zip(*results, strict=True))
             print(f"| `{path}` | {' | '.join(medians)} |")
         if images := args.screenshots:
-            for name in ("overview", "project", "network"):
+            for name in ("overview", "project"):
                 url = node.url + PAGES[name]
-                screenshot(browser, url, images / f"{name}.png", dark=name == "network")
+                screenshot(browser, url, images / f"{name}.png")
 
 
 if __name__ == "__main__":

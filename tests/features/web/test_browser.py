@@ -79,7 +79,6 @@ def test_every_page_in_both_colors_and_widths(page: Page, office: Office) -> Non
         "/network",
     ):
         check(path)
-    check(page.locator("#peers a").last.get_attribute("href") or "")
     page.set_extra_http_headers({"X-Forwarded-For": "192.0.2.1"})
     check("/")
     assert errors == []
@@ -114,9 +113,9 @@ def test_the_overview_is_live_and_keeps_the_focus(page: Page, office: Office) ->
 
 def test_peers_and_mirror(page: Page) -> None:
     page.goto("/network")
-    expect(page.locator("#picture .peers")).to_contain_text("ci-runner-1")
-    page.locator("#picture .failing a circle").click()
-    expect(page.locator("h1")).to_have_text("lab-server")
+    peers = page.locator("#peers li")
+    expect(peers.filter(has_text="ci-runner-1")).to_contain_text("sharing")
+    expect(peers.filter(has_text="lab-server")).to_contain_text("failing")
     page.get_by_role("link", name="Mirror").click()
     expect(page.locator("main")).to_contain_text("7 of 8")
     expect(page.locator("main")).to_contain_text("upstream answered 503")

@@ -130,7 +130,7 @@ class TestRunningNode:
             text(running, f"/project/acme-{end}/", **headers) for end in ("tool", "x")
         )
         assert hidden == unknown.replace("acme-x", "acme-tool")
-        for path in ("/network", "/network/0", "/mirror", "/events/network", "/events/mirror"):
+        for path in ("/network", "/mirror", "/events/network", "/events/mirror"):
             assert "<h1>Sign in" in text(running, path, **headers)
 
     def test_a_listed_hash_reveals_no_private_readme(

@@ -129,8 +129,8 @@ class WebPages:
                 view = await views.search(visitor, query.get("q", ""), query.get("from", ""))
             case ["project", name, *version] if len(version) <= 1:
                 view = await views.project(visitor, self._own_url(request), name, *version)
-            case ["network", *peer] if len(peer) <= 1:
-                view = await views.network(visitor, *peer)
+            case ["network"]:
+                view = await views.network(visitor)
             case ["members"]:
                 # Members post their questions to /team/.
                 view = await views.team(visitor)

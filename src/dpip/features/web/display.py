@@ -16,6 +16,8 @@ from dpip.features.guard.rules import issuer_name, moment
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
+    from dpip.features.peers.peer import PeerStatus
+
 DAYS = 7
 BAR_HOURS = 3
 _ORIGINS = {
@@ -92,6 +94,13 @@ def axis_top(value: int) -> int:
     return next(step * power for step in (1, 2, 3, 4, 6, 8, 10) if step * power >= value)
 
 
+def peer_name(peer: PeerStatus) -> str:
+    """Return what a node of the KOI network calls itself, and the address of any other peer."""
+    if not peer.rid:
+        return peer.url.partition("://")[2]
+    return peer.rid.split(":", 2)[-1].rpartition("+")[0][:60] or "unnamed"
+
+
 FILTERS: dict[str, Callable[..., Any]] = {
     "ago": format_ago,
     "axis_top": axis_top,
@@ -100,6 +109,7 @@ FILTERS: dict[str, Callable[..., Any]] = {
     "moment": moment,
     "number": "{:,}".format,
     "origin": lambda origin: _ORIGINS.get(origin, origin),
+    "peer_name": peer_name,
     "percent": lambda part, whole: round(100 * part / whole, 1) if whole else 0,
     "quote": shlex.quote,
     "size": format_size,

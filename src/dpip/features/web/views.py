@@ -22,7 +22,6 @@ from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.overview import about_members
 from dpip.features.team.status import rules_age
 from dpip.features.web.display import plot_week
-from dpip.features.web.network import PeerView, arrange, read_peers
 from dpip.features.web.releases import ReleaseReader
 from dpip.features.web.visitors import may_describe
 from dpip.home import Home
@@ -98,7 +97,7 @@ class Views:
                 "savings": site.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
                 "store": await self.run(site.maintenance.use),
-                "peers": await self._peers(),
+                "peers": site.peers.report(),
             }
         return "overview", values
 
@@ -152,21 +151,14 @@ class Views:
             **_address(url),
         }
 
-    async def network(self, visitor: Visitor, key: str = "") -> View:
-        """Show all peers, or one."""
+    async def network(self, visitor: Visitor) -> View:
+        """Show upstream and the peers, those first that have sent most."""
         visitor.require_reader()
-        peers, site = await self._peers(), self._site
-        if key:
-            for peer in peers:
-                if peer.key == key:
-                    return "peer", {"peer": peer}
-            raise FileNotFound("this node does not know that peer")
+        upstream = self._site.index.upstream
         return "network", {
-            "peers": peers,
-            "picture": arrange(peers),
-            "upstream": site.index.upstream.url if visitor.is_owner else "",
-            "upstream_fails": site.index.upstream.health.failure is not None,
-            "week": plot_week(site.traffic.hours, time.time()),
+            "peers": sorted(self._site.peers.report(), key=lambda peer: -peer.size),
+            "upstream": upstream.url if visitor.is_owner else "",
+            "upstream_fails": upstream.health.failure is not None,
         }
 
     async def team(self, visitor: Visitor) -> View:
@@ -189,9 +181,6 @@ class Views:
             counted = queue.coverage(self._catalog)
             self._coverage = began + (time.monotonic() - began) * COUNT_PAUSE, counted
         return {"coverage": self._coverage[1], "failing": queue.failing(self._catalog, PAGE_SIZE)}
-
-    async def _peers(self) -> list[PeerView]:
-        return await self.run(read_peers, self._site.settings, self._site.peers.report())
 
     def _uploads(self, name: str) -> list[tuple[File, str]]:
         """Return the files that stand beside upstream's, each with its uploader, if known."""
