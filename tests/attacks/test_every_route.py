@@ -44,8 +44,6 @@ PATHS = [
     *("/uv.sh", "/members"),
     "/static/../files/SHA256/FILE",
 ]
-EVENTS = "/events/"
-"""A stream without an end; tests/features/web/test_web.py reads it."""
 
 
 def test_every_route_is_visited(tmp_path: Path) -> None:
@@ -61,7 +59,7 @@ def test_every_route_is_visited(tmp_path: Path) -> None:
         matching = (each for each in routes if compile_path(each)[0].match(path.partition("?")[0]))
         return next(matching, None)
 
-    assert set(map(route_of, [*PATHS, EVENTS])) == set(routes)
+    assert set(map(route_of, PATHS)) == set(routes)
 
 
 def test_packages_can_only_be_read(tmp_path: Path) -> None:

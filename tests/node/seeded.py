@@ -106,7 +106,7 @@ def seeded(
         mirror.write(home, {"allow": list(MIRRORED)})
         synced = dpip("mirror", "sync", DPIP_HOME=str(home), DPIP_INDEX_URL=index.url)
         assert synced.returncode == 0, synced.stderr
-        mirror.write(home, {"allow": [*index.projects, "fresh"]})
+        mirror.write(home, {"allow": list(index.projects)})
         with closing(Catalog(home / "cache.db")) as catalog:
             SyncQueue(catalog).mark_failed("cffi", 2, time.time(), "upstream answered 503")
         _record_week(home)

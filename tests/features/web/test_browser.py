@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 from tests.node.nodes import AnyNode
-from tests.node.seeded import download, release, seeded
+from tests.node.seeded import seeded
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex
 from tests.waiting import until
@@ -98,17 +98,6 @@ def test_search_and_copy_by_keyboard(page: Page, office: Office) -> None:
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     expect(page.locator("h1")).to_have_text("acme-billing 2.4.0")
-
-
-def test_the_overview_is_live_and_keeps_the_focus(page: Page, office: Office) -> None:
-    running, index = office
-    page.goto("/")
-    stored = page.locator("#figures").inner_text()
-    page.get_by_role("link", name="Packages").focus()
-    index.add("fresh", release("fresh", "1.0"))
-    download(running, index, "fresh")
-    expect(page.locator("#figures")).not_to_have_text(stored, use_inner_text=True)
-    expect(page.get_by_role("link", name="Packages")).to_be_focused()
 
 
 def test_peers_and_mirror(page: Page) -> None:

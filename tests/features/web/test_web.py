@@ -7,9 +7,7 @@ import json
 import re
 import subprocess
 import sys
-import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from unittest import mock
@@ -18,14 +16,13 @@ import pytest
 from packaging.metadata import parse_email
 from tests.attacks.test_private_bytes import Claim
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import LocalNode, dpip, node, node_process
+from tests.node.nodes import LocalNode, dpip, node
 from tests.node.seeded import download, release
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex
 from tests.timeouts import expiring
 
 from dpip.cache.files.traffic import HOUR, Traffic
-from dpip.features.web.application import MAX_STREAMS
 from dpip.features.web.commands import addresses
 from dpip.features.web.display import plot_week
 from dpip.settings import Settings
@@ -130,7 +127,7 @@ class TestRunningNode:
             text(running, f"/project/acme-{end}/", **headers) for end in ("tool", "x")
         )
         assert hidden == unknown.replace("acme-x", "acme-tool")
-        for path in ("/network", "/mirror", "/events/network", "/events/mirror"):
+        for path in ("/network", "/mirror"):
             assert "<h1>Sign in" in text(running, path, **headers)
 
     def test_a_listed_hash_reveals_no_private_readme(
@@ -153,6 +150,10 @@ class TestRunningNode:
         running.wait_until_idle()
         assert "old-1.0.egg" in text(running, "/project/old/")
         assert "pip install" not in text(running, "/project/old/")
+
+    def test_every_page_opens(self, running: LocalNode) -> None:
+        for path in ("/", "/search", "/network", "/members", "/mirror"):
+            assert ask(running.url, path).status == 200
 
     def test_a_token_signs_in(self, running: LocalNode) -> None:
         assert "Basic" in ask(running.url, "/sign-in", Via="proxy").headers["www-authenticate"]
@@ -211,21 +212,6 @@ def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
     with node(tmp_path, "--offline") as running:
         for part in ("1 MB saved this month", "no peer had it", "Upstream sent 1 MB of 2 MB"):
             assert part in text(running, "/")
-
-
-@pytest.mark.process
-def test_event_streams_are_limited_and_end_with_the_node(tmp_path: Path) -> None:
-    with node_process(tmp_path, "--offline") as running, ExitStack() as stack:
-        for path in ("/", "/search", "/network", "/mirror"):
-            assert ask(running.url, path).status == 200
-        streams = [
-            stack.enter_context(urllib.request.urlopen(f"{running.url}/events/", timeout=60))
-            for _ in range(MAX_STREAMS + 1)
-        ]
-        assert streams.pop().read().startswith(b"retry:")
-        assert running.stop() == 0
-        # A stream that the server had to cut off would raise IncompleteRead.
-        assert all(stream.read().startswith(b"data:") for stream in streams)
 
 
 @pytest.mark.process

@@ -1,13 +1,10 @@
-"""HTTP for the web page: paths, headers, templates and server-sent events.
+"""HTTP for the web page: paths, headers and templates.
 
-Every page is complete HTML and works without JavaScript. A live page has no second implementation:
-`/events/PATH` renders the page at `/PATH` again, with the same permissions, and sends it when it
-differs. The script replaces the elements that are marked `data-live`.
+Every page is complete HTML, and works without JavaScript.
 """
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import gzip
 import hashlib
@@ -20,8 +17,7 @@ from starlette.responses import Response
 
 from dpip import __version__
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import base_path, header, resources
-from dpip.base.handlers.responses import StreamedResponse
+from dpip.base.handlers.requests import base_path, header
 from dpip.base.http.urls import without_urls
 from dpip.features.web.display import FILTERS
 from dpip.features.web.views import Views
@@ -29,8 +25,6 @@ from dpip.features.web.visitors import SignInRequired
 from dpip.simple.repository import FileNotFound, status_of
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator
-
     from starlette.requests import Request
 
     from dpip.features.web.site import WebSite
@@ -49,10 +43,6 @@ PROTECTION = {
 }
 NO_STORE = {"cache-control": "no-store"}
 STATIC = {"app.js": "text/javascript", "icon.svg": "image/svg+xml"}
-LIVE_PAGES = frozenset({"", "network", "members", "mirror"})
-UPDATE_INTERVAL = 2.0
-MAX_STREAMS = 16
-"""Event streams for readers; everybody else has as many, and cannot use up those of readers."""
 
 
 class WebPages:
@@ -61,7 +51,6 @@ class WebPages:
     def __init__(self, site: WebSite) -> None:
         self._site = site
         self._views = Views(site)
-        self._streams = {True: 0, False: 0}
         folder = files(__package__) / "static"
         self._static = {name: (folder / name).read_bytes() for name in STATIC}
         style = (folder / "app.css").read_text("utf-8")
@@ -104,9 +93,8 @@ class WebPages:
                 return self._response(request, 200, headers, body, kind="text/plain")
             case ["sign-in"] if visitor.is_reader:
                 return self._response(request, 303, headers | {"location": "/"}, b"")
-        is_stream = path[:1] == ["events"] and "".join(path[1:2]) in LIVE_PAGES
         try:
-            html = await self._page(request, visitor, path[1:] if is_stream else path)
+            html = await self._page(request, visitor, path)
         except DpipError as error:
             status = status_of(error)
             if status >= 500:
@@ -115,8 +103,6 @@ class WebPages:
                 status, headers = 401, headers | {"www-authenticate": 'Basic realm="dpip"'}
             view = "error", {"error": error, "status": status}
             html = await self._render(request, visitor, view)
-        if is_stream and status == 200 and request.method == "GET":
-            return self._stream(request, path[1:], html)
         return self._response(request, status, headers, html.encode())
 
     async def _page(self, request: Request, visitor: Visitor, path: list[str]) -> str:
@@ -155,47 +141,6 @@ class WebPages:
         requested = f"{'https' if is_secure else 'http'}://{host}" if host else settings.url
         return (settings.public_url or requested).rstrip("/")
 
-    def _stream(self, request: Request, path: list[str], html: str) -> Response:
-        """Return the event stream of a page, which begins with `html`."""
-        visitor = self._site.identify(request)
-        headers = {"content-type": "text/event-stream", "x-accel-buffering": "no"}
-        headers |= NO_STORE | self._headers
-        if self._streams[visitor.is_reader] >= MAX_STREAMS:
-            # The browser connects again by itself, which makes this polling.
-            return Response(b"retry: 30000\n" + _event(html), 200, headers)
-
-        def make_room() -> None:
-            self._streams[visitor.is_reader] -= 1
-
-        self._streams[visitor.is_reader] += 1
-        resources(request).callback(make_room)
-        return StreamedResponse(self._events(request, visitor, path, html), 200, headers)
-
-    async def _events(
-        self, request: Request, visitor: Visitor, path: list[str], html: str
-    ) -> AsyncGenerator[bytes]:
-        """Yield a page whenever it changes, until the visitor leaves or loses permissions."""
-        ends = [asyncio.create_task(_disconnect(request)), asyncio.create_task(self._stopped())]
-        try:
-            sent = ""
-            while True:
-                # A comment keeps proxies from closing the connection.
-                yield b":\n\n" if html == sent else _event(html)
-                sent = html
-                ended, _ = await asyncio.wait(
-                    ends, timeout=UPDATE_INTERVAL, return_when=asyncio.FIRST_COMPLETED
-                )
-                if ended or self._site.identify(request) != visitor:
-                    return
-                html = await self._page(request, visitor, path)
-        finally:
-            for task in ends:
-                task.cancel()
-            await asyncio.gather(*ends, return_exceptions=True)
-
-    async def _stopped(self) -> None:
-        await self._site.stop.wait()
-
     def _response(
         self,
         request: Request,
@@ -215,12 +160,3 @@ class WebPages:
 
 def _integrity(content: bytes) -> str:
     return "sha256-" + base64.b64encode(hashlib.sha256(content).digest()).decode()
-
-
-def _event(html: str) -> bytes:
-    return b"".join(b"data: %b\n" % line for line in html.encode().splitlines()) + b"\n"
-
-
-async def _disconnect(request: Request) -> None:
-    while (await request.receive())["type"] != "http.disconnect":
-        pass

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 WEB_PATHS = (
     *("", "search", "project", "network", "members", "mirror"),
-    *("sign-in", "events", "static", "uv.toml", "uv.sh"),
+    *("sign-in", "static", "uv.toml", "uv.sh"),
 )
 
 
@@ -46,7 +46,6 @@ class WebService(Service):
             maintenance=core.maintenance,
             team=team,
             defaults=core.defaults,
-            stop=core.stop,
         )
         self.routes = [
             Route(f"/{path}{AND_BELOW}", GET, Access.OWN_LOGIN, lambda _: self.answer)

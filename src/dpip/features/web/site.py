@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Callable
 
     from starlette.requests import Request
@@ -39,5 +38,3 @@ class WebSite:
     identify: Callable[[Request], Visitor]
     maintenance: StoreMaintenance
     defaults: DefaultIndexes
-    stop: asyncio.Event
-    """Ends the event streams, for which a server that stops would wait."""

@@ -1,4 +1,4 @@
-// Copy buttons, search as you type, and live updates. The pages also work without this script.
+// Copy buttons, and search as you type. The pages also work without this script.
 
 const $ = (selector) => document.querySelector(selector);
 const parse = (html) => new DOMParser().parseFromString(html, "text/html");
@@ -55,47 +55,3 @@ document.addEventListener("keydown", (event) => {
     field.focus();
   }
 });
-
-// Each live part, with the HTML that the node sent for it last.
-const shown = new Map([...document.querySelectorAll("[data-live]")].map((p) => [p, p.outerHTML]));
-let events;
-let paused = false;
-
-function update(page) {
-  for (const [part, html] of shown) {
-    const fresh = page.getElementById(part.id);
-    if (!fresh || fresh.outerHTML === html) continue;
-    shown.set(part, fresh.outerHTML);
-    const all = (selector) => [...part.querySelectorAll(selector)];
-    const focused = all("a, button, summary").indexOf(document.activeElement);
-    const opened = all("details").map((details) => details.open);
-    part.className = fresh.className;
-    part.replaceChildren(...fresh.childNodes);
-    all("details").forEach((details, number) => (details.open = opened[number]));
-    all("a, button, summary")[focused]?.focus({ preventScroll: true });
-  }
-}
-
-function connect() {
-  events?.close();
-  // Browsers open six connections to a host at most, so hidden tabs give theirs back.
-  if (paused || document.hidden) return;
-  events = new EventSource(`${root}/events${location.pathname.slice(root.length)}`);
-  events.onerror = () => ($("#lost").hidden = false);
-  events.onmessage = ({ data }) => {
-    $("#lost").hidden = true;
-    update(parse(data));
-  };
-}
-
-if (shown.size) {
-  $("#pause").hidden = false;
-  $("#pause").addEventListener("click", ({ target }) => {
-    paused = !paused;
-    target.textContent = `${paused ? "Resume" : "Pause"} live updates`;
-    connect();
-  });
-  document.addEventListener("visibilitychange", connect);
-  // The page is current for now: let it finish loading first.
-  setTimeout(connect, 1000);
-}
