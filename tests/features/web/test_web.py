@@ -22,9 +22,7 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex
 from tests.timeouts import expiring
 
-from dpip.cache.files.traffic import HOUR, Traffic
 from dpip.features.web.commands import addresses
-from dpip.features.web.display import plot_week
 from dpip.settings import Settings
 from dpip.simple.archive_metadata import parse_metadata
 
@@ -201,7 +199,7 @@ def test_blocks_and_alarms_are_shown(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
+def test_savings_count_downloads(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("demo", release("demo", "1.0", size=10**6))
         with node(tmp_path, "--index-url", index.url) as running:
@@ -210,7 +208,7 @@ def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
             running.wait_until_idle()
             assert ">50 %<" in text(running, "/")
     with node(tmp_path, "--offline") as running:
-        for part in ("1 MB saved this month", "no peer had it", "Upstream sent 1 MB of 2 MB"):
+        for part in ("1 MB saved this month", "no peer had it"):
             assert part in text(running, "/")
 
 
@@ -229,17 +227,6 @@ def test_only_fields_of_core_metadata_are_parsed() -> None:
         assert parse_metadata(unknown + body) == parse_email(body)[0]
     # Its time grows with the square of the number of names.
     parse.assert_called_once_with(body)
-
-
-def test_traffic_is_counted_by_hour_and_survives_a_restart() -> None:
-    traffic, now = Traffic(), 100 * 24 * HOUR
-    for amounts in ({"cache": 5, "peers": 2, "upstream": 1}, {"cache": 10, "upstream": 3}):
-        now += 24 * HOUR
-        traffic.add(now, **amounts)
-        traffic = Traffic.decode(traffic.encode())
-    week = plot_week(traffic.hours, now)
-    assert [day.size for _, day in week.days] == [0, 0, 0, 0, 0, 8, 13]
-    assert week.saved[-1] == week.total.saved == 17
 
 
 def test_the_link_to_a_server_has_an_address_that_a_browser_can_open(tmp_path: Path) -> None:

@@ -21,7 +21,6 @@ from dpip.features.mirror.sync import queue
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.overview import about_members
 from dpip.features.team.status import rules_age
-from dpip.features.web.display import plot_week
 from dpip.features.web.releases import ReleaseReader
 from dpip.features.web.visitors import may_describe
 from dpip.home import Home
@@ -93,7 +92,7 @@ class Views:
                 "team": team and {**team, "rules": rules_age(team)},
                 "members": sum(member.is_invited for member in members),
                 "about_members": about_members(members),
-                "week": plot_week(site.traffic.hours, time.time()),
+                "month": site.traffic.this_month(time.time()),
                 "savings": site.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
                 "store": await self.run(site.maintenance.use),
