@@ -49,12 +49,11 @@ class Report:
 
 
 class Checkpoint(msgspec.Struct):
-    """How far a run with certain options has come. Archives and projects are taken in order."""
+    """How far a run with certain options has come. Archives are taken in order."""
 
     options: str
     report: Report = msgspec.field(default_factory=Report)
     last_archive: str = ""
-    last_project: str = ""
 
 
 class Run:
@@ -123,8 +122,6 @@ class Scan:
     def everything(self, block_progress: Callable[[int, int], object]) -> None:
         """Check all archives and, if all are hashed, the catalog and the blocks."""
         state, contents = self._run.state, self._contents
-        if state.last_project:
-            return
         if self._share == 1 and not state.last_archive:
             # Damaged blocks go first, so that the archives which need them can restore them.
             self._report.findings += self._check_catalog()

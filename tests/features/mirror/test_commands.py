@@ -5,7 +5,6 @@ import json
 import subprocess
 import sys
 import urllib.request
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -224,29 +223,20 @@ def test_dependencies_are_mirrored_with_what_needs_them(tmp_path: Path) -> None:
         assert "tomli==1.0" in got.stdout
 
 
-def test_verify_lists_differences_with_hashes(tmp_path: Path) -> None:
+def test_verify_finds_and_repairs_a_damaged_file(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         first, second = wheel("thing", "1.0"), wheel("thing", "2.0")
         index.add("thing", first, second)
         dpip("mirror", "init", "--home", str(tmp_path), "--index-url", index.url)
         assert mirror(tmp_path, "sync")[0] == 0
-        same = dpip("store", "verify", "--upstream", "Thing", "--home", str(tmp_path))
+        same = dpip("store", "verify", "Thing", "--home", str(tmp_path))
         assert (same.returncode, "no errors" in same.stdout) == (0, True), same.stderr
-        index.projects["thing"] = [
-            replace(first, yanked="oops"),
-            wheel("thing", "3.0"),
-        ]
         [path] = tmp_path.glob(f"archives/whole/??/{first.sha256}/*")
         path.write_bytes(b"rotten")
-        done = dpip("store", "verify", "--upstream", "--home", str(tmp_path), "--json")
+        done = dpip("store", "verify", "--home", str(tmp_path), "--json")
         assert done.returncode == 1
         found = {(one["kind"], one["name"]) for one in json.loads(done.stdout)["findings"]}
-        assert found == {
-            ("yanked", first.filename),
-            ("lost-archive", first.filename),
-            ("extra", second.filename),
-            ("missing", "thing-3.0-py3-none-any.whl"),
-        }
+        assert found == {("lost-archive", first.filename)}
     repaired = dpip("store", "verify", "--repair", "--home", str(tmp_path))
     assert (repaired.returncode, first.filename in repaired.stdout) == (0, True)
 

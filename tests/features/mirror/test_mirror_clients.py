@@ -34,7 +34,7 @@ NOWHERE = "http://127.0.0.1:9/simple/"
 
 
 def mirrored(home: Path, *words: str) -> None:
-    """Make a mirror of flask with its dependencies, sync it, and check it against upstream."""
+    """Make a mirror of flask with its dependencies, sync it, and verify it."""
     pythons = [word for python in PYTHONS for word in ("--python", python)]
     made = dpip("mirror", "init", "--home", str(home), *RULES, *pythons, *words)
     assert made.returncode == 0, made.stderr
@@ -43,8 +43,8 @@ def mirrored(home: Path, *words: str) -> None:
     covered = json.loads(done.stdout)
     assert covered["complete"]
     assert covered["missing"] == 0
-    compared = dpip("store", "verify", "--upstream", "--home", str(home), *words)
-    assert compared.returncode == 0, compared.stdout + compared.stderr
+    verified = dpip("store", "verify", "--home", str(home))
+    assert verified.returncode == 0, verified.stdout + verified.stderr
 
 
 def published(home: Path) -> tuple[str, str]:

@@ -516,11 +516,6 @@ class Catalog:
         query = "SELECT key, value FROM marks WHERE key BETWEEN ? AND ? LIMIT 8"
         return dict(self._all(query, DIGEST_KEY + prefix, f"{DIGEST_KEY}{prefix}g"))
 
-    def is_known(self, sha256: str) -> bool:
-        """Return whether a page of any index lists or listed a file with this hash."""
-        query = "SELECT 1 FROM files WHERE key=? UNION ALL SELECT 1 FROM listings WHERE prefix=?"
-        return bool(self._one(f"{query} LIMIT 1", sha256, key_prefix(sha256)))
-
     def coverage(self) -> tuple[int, int, int, int]:
         """Return number and size of the listed files, and of those that are stored."""
         row = self._one(

@@ -1,4 +1,4 @@
-"""`dpip store verify`: the scan for damage (`store/scan.py`), and comparisons with upstream.
+"""`dpip store verify`: the scan for damage (`store/scan.py`), and the check of a published index.
 
-It belongs to the mirror because what a home ought to have depends on the rules of its mirror.
+It belongs to the mirror because a repair has the next sync download again what was lost.
 """

@@ -1,8 +1,7 @@
 """`dpip store verify`: check stored packages for damage, and repair them.
 
-Reads the catalog, the blocks and the archives of all indexes. With `--upstream` it also lists
-missing, additional, different and yanked files. With `--index`, a published index is compared with
-upstream instead of this home. An interrupted run over all projects is resumed.
+Reads the catalog, the blocks and the archives of all indexes. With `--index`, a published index
+is compared with upstream instead. An interrupted run over all projects is resumed.
 
 The exit code is 1 if something is wrong and was not repaired, and 9 if nothing is, but something
 could not be checked.
@@ -46,7 +45,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     depth = parser.add_mutually_exclusive_group()
     depth.add_argument("--quick", action="store_true", help="Check only names and sizes")
     depth.add_argument("--sample", type=float, metavar="PERCENT", help="Hash only a random sample")
-    parser.add_argument("--upstream", action="store_true", help="Also compare pages with upstream")
     parser.add_argument(
         "--index",
         metavar="INDEX",
@@ -74,7 +72,6 @@ def run(args: argparse.Namespace) -> int:
         names=tuple(dict.fromkeys(map(normalize, args.names))),
         share=0 if args.quick else (args.sample or 100) / 100,
         repair=args.repair,
-        upstream=args.upstream,
     )
     lines = []
     report: Report
@@ -124,7 +121,7 @@ def _check_options(args: argparse.Namespace, *, offline: bool) -> None:
         raise UsageError("--complete requires --index")
     if args.sample is not None and not 0 < args.sample <= 100:
         raise UsageError("--sample must be greater than 0 and at most 100")
-    if offline and (args.upstream or args.index is not None):
+    if offline and args.index is not None:
         hint = "leave out --offline, or set DPIP_OFFLINE=false for this command"
         raise UsageError("cannot compare with upstream offline", hint=hint)
 
