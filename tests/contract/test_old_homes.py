@@ -98,7 +98,7 @@ REFUSED = [
     "private extend lamp", "private give-back acme-tool",
     "snapshot create", "snapshot list",
     *(f"snapshot {each} {CID}" for each in ("show", "use", "remove")),
-    "peers list", "peers status", "peers events", "peers rids", "peers get orn:x.y:z",
+    "peers list", "peers status", "peers events",
     "store gc", "store verify", f"store pin {CID}", f"store unpin {CID}", "store pins",
     "ipfs add requirements.txt", "ipfs block put requirements.txt",
     "ipfs car import requirements.txt",
@@ -113,7 +113,6 @@ WITHOUT_DATABASES = [
     "status", "node stop", "node logs", "node open", "node restore requirements.txt",
     "config list", "config get name", "invite alice", "leave", "completion bash",
     "rules osv export osv", "peers add http://127.0.0.1:9", "peers remove x",
-    "peers forget orn:x.y:z",
 ]  # fmt: skip
 """They read only settings and logs, or ask a running node. So an old node can still be stopped."""
 NOT_RUN = ["join", "node service install", "node service uninstall"]

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import sqlite3
 import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,8 @@ from typing import Any
 from tests.node.nodes import NodeProcess, node_process
 from tests.simple.fixture_index import FixtureIndex
 from tests.waiting import PATIENCE, until
+
+from dpip.home import Home
 
 
 def fetch(url: str, **headers: str) -> bytes:
@@ -116,3 +119,9 @@ def network(home: Path, count: int, **of_first: Any) -> Iterator[Network]:
         for one in found.nodes:
             rid(one.url)
         yield found
+
+
+def stored_rids(home: Path) -> set[str]:
+    """Return the RIDs of the objects that the node of a home has."""
+    with closing(sqlite3.connect(f"{Home(home).koi_database.as_uri()}?mode=ro", uri=True)) as rows:
+        return {rid for (rid,) in rows.execute("SELECT rid FROM bundle")}

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.features.peers.processes import filenames, rid
+from tests.features.peers.processes import filenames, rid, stored_rids
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
@@ -41,10 +41,10 @@ def test_a_home_without_a_network_says_so(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
-    for words in (["status"], ["list"], ["events"], ["rids"], ["get", "orn:a.b:c"], []):
+    for words in (["status"], ["list"], ["events"], []):
         assert main(["peers", *words]) == 6
         assert "hint: start one" in capsys.readouterr().err.replace("start a node", "start one")
-    for words in (["add", "http://127.0.0.1:9"], ["remove", "x"], ["forget", "orn:a.b:c"]):
+    for words in (["add", "http://127.0.0.1:9"], ["remove", "x"]):
         assert main(["peers", *words]) == 6
         assert "no node runs" in capsys.readouterr().err
 
@@ -58,9 +58,9 @@ def test_peers_can_be_added_inspected_and_removed(tmp_path: Path) -> None:
         index.add("demo", wheel("demo", "1.0"))
         assert filenames(a.url, "demo")
         _two_nodes_meet(a, b)
-        _what_is_known_is_shown(a, b)
+        _what_is_known_is_shown(b)
         _news_is_followed(a, b, index)
-        _an_object_is_forgotten(a, b)
+        _a_deletion_is_shown(a, b, index)
         _a_dropped_node_stays_dropped(a, b, index)
         b.stop()
         status = peers(b, "status")
@@ -85,18 +85,11 @@ def _two_nodes_meet(a: AnyNode, b: AnyNode) -> None:
     until(lambda: filenames(b.url, "demo"))
 
 
-def _what_is_known_is_shown(a: AnyNode, b: AnyNode) -> None:
+def _what_is_known_is_shown(b: AnyNode) -> None:
     status = peers(b, "status")
     assert status["running"] == b.url
     assert status["peers"] == 1
     assert status["held"]["orn:pypi.file"] == 1
-    file = "orn:pypi.file:demo/demo-1.0-py3-none-any.whl"
-    assert peers(b, "rids", "orn:pypi.file") == [file]
-    assert file in peers(b, "rids")
-    found = peers(b, "get", file)
-    assert found["contents"]["filename"] == "demo-1.0-py3-none-any.whl"
-    assert found["source"] == rid(a.url)
-    assert refused(b, "get", "orn:pypi.project:none")["error"] == "object-not-found"
     text = dpip("peers", "status", DPIP_HOME=str(b.home)).stdout
     assert text.startswith(status["rid"])
     assert "Peers: 1\n" in text
@@ -122,14 +115,14 @@ def _news_is_followed(a: AnyNode, b: AnyNode, index: FixtureIndex) -> None:
     assert seen["what"] == "kept"
 
 
-def _an_object_is_forgotten(a: AnyNode, b: AnyNode) -> None:
+def _a_deletion_is_shown(a: AnyNode, b: AnyNode, index: FixtureIndex) -> None:
     file = "orn:pypi.file:later/later-1.0-py3-none-any.whl"
-    until(lambda: file in peers(b, "rids"))
-    assert peers(a, "forget", file) == {"forgot": file}
-    until(lambda: file not in peers(b, "rids"))
-    [last] = [row for row in json_lines(b, "events", "-n", "5") if row["rid"] == file]
+    until(lambda: file in stored_rids(b.home))
+    index.projects["later"] = [wheel("later", "2.0")]
+    assert filenames(a.url, "later")
+    until(lambda: file not in stored_rids(b.home))
+    [last] = [row for row in json_lines(b, "events", "-n", "9") if row["rid"] == file]
     assert last["what"] == "forgotten"
-    assert "unknown object" in refused(a, "forget", file)["message"]
 
 
 def _a_dropped_node_stays_dropped(a: AnyNode, b: AnyNode, index: FixtureIndex) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from interop.peers import require
-from tests.features.peers.processes import filenames, rid
+from tests.features.peers.processes import filenames, rid, stored_rids
 from tests.node.nodes import AnyNode, dpip, node
 from tests.programs import ROOT
 from tests.simple.fixture_index import FixtureIndex, wheel
@@ -68,7 +68,7 @@ def upload(office: AnyNode, name: str, version: str) -> None:
 
 
 def stored(office: AnyNode) -> set[str]:
-    return set(KoiState(office.home / "koi").rids())
+    return stored_rids(office.home)
 
 
 def wait_for_queues(office: AnyNode) -> None:

@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from interop.child import EDGE, NODE, SIGNED, Child
-from tests.features.peers.processes import fetch, filenames, rid
+from tests.features.peers.processes import fetch, filenames, rid, stored_rids
 from tests.node.nodes import AnyNode, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.features.mirror.mirror import write as make_mirror
-from dpip.features.peers.status import KoiState
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -132,7 +131,7 @@ def test_reference_node_gets_earlier_news(tmp_path: Path, release: str) -> None:
         ) as mirror:
             us = rid(mirror.url)
             assert filenames(mirror.url, "demo")
-            until(lambda: DEMO in list(KoiState(mirror.home / "koi").rids()))
+            until(lambda: DEMO in stored_rids(mirror.home))
             with subscriber(release, "full", tmp_path / "peer", mirror) as child:
                 until(lambda: us in child.rids())
                 answer = child.do("ask", call="fetch_rids", node=us, request={"rid_types": [FILE]})

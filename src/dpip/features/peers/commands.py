@@ -6,7 +6,6 @@ What only reads also works while no node runs; the rest is done by the running n
 from __future__ import annotations
 
 import contextlib
-import json
 import sys
 import time
 from dataclasses import asdict
@@ -26,7 +25,6 @@ from dpip.home import Home, check_format
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Callable
 
     from dpip.settings import Settings
 
@@ -49,12 +47,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     events.add_argument(
         "-n", type=int, default=20, metavar="N", help="Number of changes to show (default: 20)"
     )
-    rids = actions.add_parser("rids", help="List the RIDs of stored objects")
-    rids.add_argument("type", nargs="?", help="Only this type, such as orn:pypi.file")
-    get = actions.add_parser("get", help="Show an object")
-    get.add_argument("argument", metavar="RID")
-    forget = actions.add_parser("forget", help="Delete an object, and tell peers that it is gone")
-    forget.add_argument("argument", metavar="RID")
     add_home(parser, *actions.choices.values())
     add_json(parser, *actions.choices.values())
 
@@ -62,13 +54,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     config = settings.load()
-    action = args.action or "list"
-    if action in _CHANGES:
-        operation, done = _CHANGES[action]
-        rid = control.admin(config.home).post(operation, argument=args.argument)
-        print_result({done: rid}, f"{done.capitalize()} {rid}", as_json=args.json)
-        return 0
-    _READING[action](config, _state(config), args)
+    match args.action:
+        case "add":
+            rid = control.admin(config.home).post("add_peer", argument=args.argument)
+            print_result({"added": rid}, f"Added {rid}", as_json=args.json)
+        case "remove":
+            rid = control.admin(config.home).post("remove_peer", argument=args.argument)
+            print_result({"removed": rid}, f"Removed {rid}", as_json=args.json)
+        case "status":
+            _status(config, _state(config), args)
+        case "events":
+            _events(_state(config), args)
+        case _:
+            _list(config, _state(config), args)
     return 0
 
 
@@ -83,14 +81,6 @@ def _state(config: Settings) -> KoiState:
                 break
         time.sleep(POLL_INTERVAL)
     return state
-
-
-_CHANGES = {
-    "add": ("add_peer", "added"),
-    "remove": ("remove_peer", "removed"),
-    "forget": ("forget_object", "forgot"),
-}
-"""Command to (operation of the admin API, the key of its result in JSON)."""
 
 
 def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
@@ -162,8 +152,7 @@ def _subscription(incoming: str | None, outgoing: str | None) -> str:
     return ", ".join(texts) or "not subscribed"
 
 
-def _events(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
-    del config
+def _events(inspection: KoiState, args: argparse.Namespace) -> None:
     last = max(0, inspection.status()["last"] - args.n)
     while True:
         for row in inspection.events(last):
@@ -174,27 +163,3 @@ def _events(config: Settings, inspection: KoiState, args: argparse.Namespace) ->
         if not args.follow:
             return
         time.sleep(POLL_INTERVAL)
-
-
-def _rids(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
-    del config
-    if args.json:
-        print_result(list(inspection.rids(args.type)), as_json=True)
-        return
-    for rid in inspection.rids(args.type):
-        sys.stdout.write(f"{rid}\n")
-
-
-def _get(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
-    del config
-    found = inspection.get(args.argument)
-    sys.stdout.write(json.dumps(found, indent=None if args.json else 2) + "\n")
-
-
-_READING: dict[str, Callable[[Settings, KoiState, argparse.Namespace], None]] = {
-    "list": _list,
-    "status": _status,
-    "events": _events,
-    "rids": _rids,
-    "get": _get,
-}

@@ -1,4 +1,4 @@
-"""What `dpip peers add`, `remove` and `forget` do in a running node."""
+"""What `dpip peers add` and `remove` do in a running node."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from koinode import RID, EventType, KoiError, KoiNetNode
+from koinode import EventType, KoiError, KoiNetNode
 from koinode.errors import UnreachablePeer
 from koinode.network.contact import Contact
 from koinode.protocol.consts import PREFIX
@@ -22,7 +22,7 @@ POLL_INTERVAL = 0.25
 
 
 class PeerCommandFailed(DpipError):
-    """The node could not add or remove a peer, or forget an object."""
+    """The node could not add or remove a peer."""
 
     slug = "peer-command-failed"
 
@@ -83,15 +83,6 @@ class PeerCommands:
             if rid != self._node.identity.rid and text.rstrip("/") in {str(rid), rid.id, url}:
                 return rid
         raise LookupError(f"unknown node: {text[:200]!r}")
-
-    @_koi_errors()
-    def forget(self, text: str) -> str:
-        """Delete an object here and from all peers."""
-        rid = RID.from_string(text)
-        if rid == self._node.identity.rid or not self._node.cache.exists(rid):
-            raise LookupError(f"unknown object: {text[:200]!r}")
-        self._node.processor.handle(rid=rid, event_type=EventType.FORGET)
-        return str(rid)
 
 
 def contact_url(contact: str) -> str:

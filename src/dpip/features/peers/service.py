@@ -99,11 +99,7 @@ class PeersService(Service, Explainer):
         ]
         self.live_settings: LiveSettings = {LIVE_SETTINGS: self.port.apply}
         self.questions: Operations = {"key": self.key}
-        self.changes: Operations = {
-            "add_peer": self.add_peer,
-            "remove_peer": self.remove_peer,
-            "forget_object": self.forget_object,
-        }
+        self.changes: Operations = {"add_peer": self.add_peer, "remove_peer": self.remove_peer}
 
     def start(self, url: str) -> None:
         """Start looking for peers, and join the KOI network."""
@@ -149,10 +145,6 @@ class PeersService(Service, Explainer):
         rid = await asyncio.to_thread((await self.koi_node.commands()).remove, argument)
         await asyncio.wrap_future(self._forget_untrusted())
         return rid
-
-    async def forget_object(self, argument: str) -> str:
-        """Delete an object of the KOI network, here and from all peers."""
-        return await asyncio.to_thread((await self.koi_node.commands()).forget, argument)
 
     # Reports
 

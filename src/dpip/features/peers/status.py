@@ -31,13 +31,6 @@ class NoNetworkState(DpipError):
     default_hint = "start a node with `dpip node start`"
 
 
-class ObjectNotFound(DpipError):
-    """The node has no object with this RID."""
-
-    slug = "object-not-found"
-    default_hint = "list its objects with `dpip peers rids`"
-
-
 class KoiState:
     """Reads the KOI state in `directory`, the home's `koi/`. Raises NoNetworkState."""
 
@@ -85,26 +78,6 @@ class KoiState:
             for rid, profile in nodes.items()
             if rid != me
         ]
-
-    def rids(self, kind: str | None = None) -> Iterator[str]:
-        """Yield the stored RIDs in order, optionally of one type."""
-        clause, last = ("rid>? AND type=?", ("", kind)) if kind else ("rid>?", ("",))
-        query = f"SELECT rid FROM bundle WHERE {clause} ORDER BY rid LIMIT {PAGE}"
-        with self._database() as database:
-            while rows := database.execute(query, last).fetchall():
-                for (rid,) in rows:
-                    yield rid
-                last = (rid, *last[1:])
-
-    def get(self, rid: str) -> dict[str, Any]:
-        """Return a bundle and the node that sent it (None: this node). Raises ObjectNotFound."""
-        with self._database() as database:
-            row = database.execute(
-                "SELECT manifest, contents, source FROM bundle WHERE rid=?", (rid,)
-            ).fetchone()
-        if row is None:
-            raise ObjectNotFound(f"unknown object: {rid[:200]!r}")
-        return {"manifest": json.loads(row[0]), "contents": json.loads(row[1]), "source": row[2]}
 
     def events(self, since: int) -> list[dict[str, Any]]:
         """Return the changes after number `since`, oldest first.
