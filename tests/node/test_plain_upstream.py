@@ -68,7 +68,7 @@ def test_first_sync_is_complete_and_later_ones_are_incremental(
     catalog.close()
 
 
-def test_rules_exclude_files_that_lack_their_field(tmp_path: Path) -> None:
+def test_rules_need_only_the_names_of_files(tmp_path: Path) -> None:
     mirror.write(tmp_path, {"latest": 1})
     with plain(hashes=True, etag=True) as index:
         index.add("plain", NEW)
@@ -77,7 +77,7 @@ def test_rules_exclude_files_that_lack_their_field(tmp_path: Path) -> None:
     catalog = Catalog(tmp_path / "cache.db")
     assert {file.filename for file in catalog.files("plain")} == {NEW.filename, SOURCE.filename}
     catalog.close()
-    mirror.write(tmp_path, {"uploaded-after": "2020-01-01T00:00:00Z"})
+    mirror.write(tmp_path, {"versions": {"plain": ">99"}})
     with plain(hashes=True, etag=True) as index:
         _, covered = sync(tmp_path, index)
-    assert (covered.files, covered.gone) == (0, {"filtered": 3})
+    assert (covered.files, covered.gone) == (1, {"filtered": 2})

@@ -86,14 +86,14 @@ def test_a_home_without_a_mirror_is_an_error(tmp_path: Path) -> None:
 
 
 def test_invalid_rules_are_not_written(tmp_path: Path) -> None:
-    done = dpip("mirror", "init", "--home", str(tmp_path), "--regex", "(")
+    done = dpip("mirror", "init", "--home", str(tmp_path), "--python", "three")
     assert done.returncode == 2
     assert not (tmp_path / "mirror.toml").exists()
 
 
 @pytest.mark.parametrize(
     "words",
-    [("--latest", "0"), ("--max-size", "0"), ("--max-size", "-1"), ("--uploaded-after", "soon")],
+    [("--latest", "0"), ("--max-size", "0"), ("--max-size", "-1")],
 )
 def test_a_bound_that_would_hide_everything_is_not_written(
     tmp_path: Path, words: tuple[str, str]

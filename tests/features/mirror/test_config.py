@@ -44,38 +44,18 @@ def test_a_size_may_have_a_unit(limit: int | str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("after", "kept"),
-    [
-        ("2026-01-02", True),
-        ("2026-01-02T03:04:05Z", True),
-        ("2026-01-02T03:04:06", False),
-        ("2026-01-02T05:04:05+02:00", True),
-        ("2026-01-02T02:04:06-01:00", False),
-        ("2026-01-03", False),
-    ],
-)
-@pytest.mark.parametrize("fraction", ["", ".678901"])
-def test_upload_times_are_normalized(after: str, kept: bool, fraction: str) -> None:
-    filters = read({"uploaded-after": after}).filters
-    made = f"2026-01-02T03:04:05{fraction}Z"
-    page = Project("p", (File("p-1.tar.gz", "u", {}, upload_time=made),))
-    assert (not filters.excludes(page)) == kept
-
-
-@pytest.mark.parametrize(
     "table",
     [
         {"colour": "red"},
         {"latest": "2"},
         {"latest": True},
         {"latest": 0},
-        {"regex": ["("]},
         {"versions": {"a": "=>1"}},
         {"pythons": ["three"]},
         {"allow": "flask"},
         {"allow": [""]},
         {"allow": []},
-        {"requirements": [], "regex": []},
+        {"requirements": []},
         {"allow": [5]},
         {"pythons": [3.10]},
         {"max-size": -5},
@@ -84,7 +64,6 @@ def test_upload_times_are_normalized(after: str, kept: bool, fraction: str) -> N
         {"max-size": "large"},
         {"max-size": True},
         {"uploaded-after": "yesterday"},
-        {"uploaded-before": "2026-13-01"},
     ],
 )
 def test_errors_name_the_key(table: dict[str, Any]) -> None:

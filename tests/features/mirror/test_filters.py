@@ -1,7 +1,5 @@
 from __future__ import annotations
 
-import re
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -12,7 +10,6 @@ from dpip.features.mirror.rules.filters import (
     Filters,
     LatestRule,
     NameRule,
-    StatusRule,
     VersionRule,
     for_platforms,
     for_pythons,
@@ -20,7 +17,6 @@ from dpip.features.mirror.rules.filters import (
     no_prereleases,
     no_sdists,
     parse,
-    uploaded_between,
 )
 from dpip.simple.model import File, Project
 
@@ -44,8 +40,6 @@ def kept(filters: Filters, of: Project) -> list[str]:
         (NameRule(allow=frozenset({"django-*"})), "django-x", None),
         (NameRule(deny=frozenset({"flask"})), "flask", "denied by name"),
         (NameRule(allow=frozenset({"*"}), deny=frozenset({"evil-*"})), "evil-1", "denied by name"),
-        (NameRule(regex=(re.compile("a+"),)), "aaa", None),
-        (NameRule(regex=(re.compile("a+"),)), "aab", "not on the list"),
     ],
 )
 def test_names(names: NameRule, name: str, reason: str | None) -> None:
@@ -87,11 +81,6 @@ def test_file_rules() -> None:
     ranges = Filters(rules=(VersionRule({"thing": SpecifierSet(">1")}),))
     assert kept(ranges, page) == ["thing-2.0b1.tar.gz"]
     assert kept(Filters(rules=(FileRule(max_size(5)),)), page) == ["odd"]
-    assert kept(Filters(rules=(StatusRule(frozenset({"active"})),)), page) == [
-        file.filename for file in page.files
-    ]
-    gone = project("thing-1.0.tar.gz", status="quarantined")
-    assert kept(Filters(rules=(StatusRule(frozenset({"active"})),)), gone) == []
 
 
 @pytest.mark.parametrize(
@@ -112,13 +101,6 @@ def test_file_rules() -> None:
 def test_pythons(filename: str, requires_python: str | None, fits: bool) -> None:
     judged = for_pythons(["3.12"])(parse(File(filename, "", requires_python=requires_python)))
     assert (judged is None) is fits
-
-
-def test_upload_times_are_a_half_open_range() -> None:
-    rule = uploaded_between("2024-01-01T00:00:00Z", "2025-01-01T00:00:00Z")
-    times = ["2023-12-31T23:59:59Z", "2024-01-01T00:00:00Z", "2025-01-01T00:00:00Z", None]
-    fits = [rule(parse(File("t-1.tar.gz", "", upload_time=time))) is None for time in times]
-    assert fits == [False, True, False, False]
 
 
 @given(st.lists(st.text(max_size=20), max_size=5, unique=True))

@@ -92,10 +92,8 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
     for flag, metavar, what in (
         ("--allow", "NAME", "Include this project, or all that match a shell pattern"),
         ("--deny", "NAME", "Exclude this project, or all that match a shell pattern"),
-        ("--regex", "REGEX", "Include projects whose whole name matches"),
         ("--python", "VERSION", "Include files that this Python can install, such as 3.12"),
         ("--platform", "NAME", "Include wheels for linux, macos, windows, or a tag pattern"),
-        ("--status", "STATUS", "Include projects with this status, such as active"),
     ):
         init.add_argument(
             flag, action="append", default=[], metavar=metavar, help=f"{what}; repeatable"
@@ -122,12 +120,6 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
     init.add_argument(
         "--max-size", type=size, metavar="SIZE", help="Exclude larger files, such as 500MB"
     )
-    init.add_argument(
-        "--uploaded-after", metavar="TIME", help="Exclude older files (ISO 8601, UTC)"
-    )
-    init.add_argument(
-        "--uploaded-before", metavar="TIME", help="Exclude newer files (ISO 8601, UTC)"
-    )
 
 
 def run(args: argparse.Namespace) -> int:
@@ -145,16 +137,12 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     table: dict[str, Any] = {
         "allow": args.allow,
         "deny": args.deny,
-        "regex": args.regex,
         "requirements": [_absolute(path) for path in args.requirements],
         "with-dependencies": bool(args.with_dependencies or args.requirements) and not args.no_deps,
         "latest": args.latest,
         "pythons": args.python,
         "platforms": args.platform,
-        "status": args.status,
         "max-size": args.max_size,
-        "uploaded-after": args.uploaded_after,
-        "uploaded-before": args.uploaded_before,
         "publish": args.publish,
     }
     # A zero stays, so that it is refused.
@@ -175,7 +163,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
                 f"warning: the requirements name the index {url}, but a mirror takes all packages"
                 " from its upstream; choose that with --index-url\n"
             )
-    if not (args.allow or args.regex or args.requirements):
+    if not (args.allow or args.requirements):
         sys.stderr.write(
             "warning: this mirrors every project, which is many terabytes for the public index;"
             " choose projects with --allow or --requirements\n"

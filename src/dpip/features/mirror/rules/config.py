@@ -1,7 +1,7 @@
 """Parse mirror.toml, the configuration of a mirror.
 
 [mirror]
-allow = ["flask", "django*"]      # names and shell patterns; also: deny, regex
+allow = ["flask", "django*"]      # names and shell patterns; also: deny
 requirements = ["requirements.txt"]
 with-dependencies = true          # all dependencies for `pythons` and `platforms`
 versions = { django = ">=4.2" }
@@ -11,8 +11,6 @@ sdists = true
 platforms = ["linux", "win_amd64"]
 pythons = ["3.11", "3.12"]
 max-size = "100MB"
-uploaded-after = "2024-01-01T00:00:00Z"   # also: uploaded-before
-status = ["active", "deprecated"]
 publish = "self"                  # the key under which each sync publishes its changes
 """
 
@@ -20,7 +18,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -34,14 +31,12 @@ from dpip.features.mirror.rules.filters import (
     NameRule,
     RequiredRule,
     Rule,
-    StatusRule,
     VersionRule,
     for_platforms,
     for_pythons,
     max_size,
     no_prereleases,
     no_sdists,
-    uploaded_between,
 )
 from dpip.simple.names import normalize
 
@@ -53,7 +48,6 @@ if TYPE_CHECKING:
 KINDS: dict[str, type | tuple[type, ...]] = {
     "allow": list,
     "deny": list,
-    "regex": list,
     "requirements": list,
     "with-dependencies": bool,
     "versions": dict,
@@ -63,9 +57,6 @@ KINDS: dict[str, type | tuple[type, ...]] = {
     "platforms": list,
     "pythons": list,
     "max-size": (int, str),
-    "uploaded-after": str,
-    "uploaded-before": str,
-    "status": list,
     "publish": str,
 }
 
@@ -98,10 +89,9 @@ def parse_config(
     names = NameRule(
         allow=frozenset([*map(_pattern, listed), *(each.name for each in requirements)]),
         deny=frozenset(_pattern(str(name)) for name in table.get("deny", [])),
-        regex=tuple(_compile(str(pattern)) for pattern in table.get("regex", [])),
     )
-    chosen_by = [key for key in ("allow", "regex", "requirements") if key in table]
-    if chosen_by and not names.allow and not names.regex:
+    chosen_by = [key for key in ("allow", "requirements") if key in table]
+    if chosen_by and not names.allow:
         # Without any names, the rule would keep everything.
         raise UsageError(f"mirror: no project is named by {' or '.join(chosen_by)}")
     rules = list(_rules(table, _ranges(table.get("versions", {}))))
@@ -124,17 +114,12 @@ def parse_config(
 def _rules(table: Mapping[str, Any], ranges: Mapping[str, SpecifierSet]) -> Iterable[Rule]:
     if ranges:
         yield VersionRule(ranges)
-    if "status" in table:
-        yield StatusRule(frozenset(table["status"]))
     if not table.get("prereleases", True):
         yield FileRule(no_prereleases)
     if not table.get("sdists", True):
         yield FileRule(no_sdists)
     if "max-size" in table:
         yield FileRule(max_size(parse_size(str(table["max-size"]))))
-    if "uploaded-after" in table or "uploaded-before" in table:
-        bounds = _moment(table, "uploaded-after"), _moment(table, "uploaded-before")
-        yield FileRule(uploaded_between(*bounds))
     if "platforms" in table:
         yield FileRule(for_platforms(map(_platform, table["platforms"])))
     if "pythons" in table:
@@ -178,34 +163,9 @@ def _check_item(key: str, item: object) -> None:
         raise UsageError(f"mirror: {key}: {item!r} must be a non-empty string", hint="quote it")
 
 
-def _moment(table: Mapping[str, Any], key: str) -> str | None:
-    """Return a time as the index writes upload times, in UTC without the zone.
-
-    So the strings sort like the times, with or without fractions of seconds.
-    """
-    if key not in table:
-        return None
-    try:
-        given = datetime.fromisoformat(table[key])
-    except ValueError:
-        raise UsageError(
-            f"mirror: {key}: invalid date: {table[key]!r}",
-            hint="use ISO 8601: 2026-01-31 or 2026-01-31T12:00:00Z",
-        ) from None
-    in_utc = given.replace(tzinfo=UTC) if given.tzinfo is None else given.astimezone(UTC)
-    return in_utc.replace(tzinfo=None).isoformat()
-
-
 def _pattern(name: str) -> str:
     """Normalize a project name or shell pattern."""
     return normalize(name)
-
-
-def _compile(pattern: str) -> re.Pattern[str]:
-    try:
-        return re.compile(pattern)
-    except re.error as error:
-        raise UsageError(f"mirror: invalid regex {pattern!r}: {error}") from None
 
 
 def _python(version: str) -> str:

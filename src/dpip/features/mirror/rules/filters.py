@@ -68,30 +68,26 @@ class Rule(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class NameRule:
-    """Which projects are mirrored: all, or the matches of `allow` or `regex`, without `deny`.
+    """Which projects are mirrored: all, or the matches of `allow`, without `deny`.
 
-    `allow` and `deny` contain normalized names and shell patterns; a `regex` must match the whole
-    name.
+    `allow` and `deny` contain normalized names and shell patterns.
     """
 
     allow: frozenset[str] = frozenset()
     deny: frozenset[str] = frozenset()
-    regex: tuple[re.Pattern[str], ...] = ()
 
     def excludes(self, name: str) -> str | None:
         """Return why a project is excluded, or None."""
         if _matches(name, self.deny):
             return "denied by name"
-        if not self.allow and not self.regex:
-            return None
-        if _matches(name, self.allow) or any(p.fullmatch(name) for p in self.regex):
+        if not self.allow or _matches(name, self.allow):
             return None
         return "not on the list"
 
     @property
     def exact(self) -> frozenset[str] | None:
         """The allowed names if there are no patterns, which makes the project list unnecessary."""
-        if self.regex or not self.allow or any(set(name) & set("*?[") for name in self.allow):
+        if not self.allow or any(set(name) & set("*?[") for name in self.allow):
             return None
         return self.allow
 
@@ -170,19 +166,6 @@ class RequiredRule:
 
 
 @dataclass(frozen=True, slots=True)
-class StatusRule:
-    """Only projects with one of these statuses (PEP 792), such as {"active", "deprecated"}."""
-
-    kept: frozenset[str]
-
-    def excludes(self, project: Project, files: Sequence[ParsedFile], /) -> Excluded:
-        """Exclude all files of a project with another status."""
-        if project.status in self.kept:
-            return {}
-        return {parsed.file.filename: f"project is {project.status}" for parsed in files}
-
-
-@dataclass(frozen=True, slots=True)
 class LatestRule:
     """The newest `count` releases.
 
@@ -244,20 +227,6 @@ def max_size(size: int) -> Callable[[ParsedFile], str | None]:
     def test(parsed: ParsedFile) -> str | None:
         known = parsed.file.size
         return f"larger than {size} bytes" if known is not None and known > size else None
-
-    return test
-
-
-def uploaded_between(after: str | None, before: str | None) -> Callable[[ParsedFile], str | None]:
-    """Keep files uploaded in [after, before), ISO 8601 in UTC; an unknown time is excluded."""
-
-    def test(parsed: ParsedFile) -> str | None:
-        time = parsed.file.upload_time
-        if time is None:
-            return "upload time unknown"
-        if after is not None and time < after:
-            return f"uploaded before {after}"
-        return f"uploaded after {before}" if before is not None and time >= before else None
 
     return test
 
