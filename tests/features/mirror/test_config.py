@@ -3,17 +3,21 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.filters import Required
 from dpip.simple.model import File, Project
 
-REQUIRED = [Required("django", ">=4,<5", root="django>=4,<5"), Required("flask", root="flask")]
+REQUIRED = [
+    Required("django", SpecifierSet(">=4,<5"), root="django>=4,<5"),
+    Required("flask", root="flask"),
+]
 
 
 def read(table: dict[str, Any]) -> Any:
-    return parse_config(table, lambda files: REQUIRED if files else ())
+    return parse_config(table, REQUIRED if table.get("requirements") else ())
 
 
 def test_complete_configuration() -> None:
@@ -29,7 +33,7 @@ def test_complete_configuration() -> None:
             "prereleases": False,
         }
     )
-    assert selection.filters.names.allow == {"small-thing", "zope-*", "django", "flask"}
+    assert selection.allow == {"small-thing", "zope-*", "django", "flask"}
     assert selection.roots == ("Small_Thing", "django>=4,<5", "flask")
     assert selection.with_dependencies
     page = Project("django", tuple(File(f"django-{v}.tar.gz", "") for v in ("3.9", "4.0", "4.1")))

@@ -4,7 +4,8 @@ from pathlib import Path
 
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.features.mirror.dependency_closure import closure_finder
+from dpip.features.mirror.dependency_closure import find_closure
+from dpip.features.mirror.rules.config import parse_config
 from dpip.settings import Settings
 from dpip.store.databases import Databases
 
@@ -15,8 +16,8 @@ def test_a_mirror_asks_upstream_for_no_private_name(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("acme-app", wheel("acme-app", "99.0"))
         index.add("public", wheel("public", "2.0", requires=["acme-app"]), wheel("public", "1.0"))
-        find = closure_finder(Settings(home=tmp_path, index_url=index.url))
-        found, problems = find(["acme-app", "public"], [], [], 1)
+        config = parse_config({"allow": ["acme-app", "public"]})
+        found, problems = find_closure(Settings(home=tmp_path, index_url=index.url), config)
     assert found == {"public": {"public-1.0-py3-none-any.whl"}}
     assert problems == ["no solution for acme-app on this Python"]
     assert index.count("/simple/acme") == 0

@@ -5,19 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from packaging.specifiers import SpecifierSet
 
-from dpip.features.mirror.rules.filters import (
-    FileRule,
-    Filters,
-    LatestRule,
-    NameRule,
-    VersionRule,
-    for_platforms,
-    for_pythons,
-    max_size,
-    no_prereleases,
-    no_sdists,
-    parse,
-)
+from dpip.features.mirror.rules.config import parse_config
+from dpip.features.mirror.rules.filters import Filters
+from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.simple.model import File, Project
 
 
@@ -31,25 +21,29 @@ def kept(filters: Filters, of: Project) -> list[str]:
     return [file.filename for file in of.files if file.filename not in excluded]
 
 
+def scope(**table: list[str]) -> MirrorScope:
+    return MirrorScope(parse_config(table))
+
+
 @pytest.mark.parametrize(
     ("names", "name", "reason"),
     [
-        (NameRule(), "anything", None),
-        (NameRule(allow=frozenset({"flask"})), "flask", None),
-        (NameRule(allow=frozenset({"flask"})), "django", "not on the list"),
-        (NameRule(allow=frozenset({"django-*"})), "django-x", None),
-        (NameRule(deny=frozenset({"flask"})), "flask", "denied by name"),
-        (NameRule(allow=frozenset({"*"}), deny=frozenset({"evil-*"})), "evil-1", "denied by name"),
+        (scope(), "anything", None),
+        (scope(allow=["flask"]), "flask", None),
+        (scope(allow=["flask"]), "django", "not on the list"),
+        (scope(allow=["django-*"]), "django-x", None),
+        (scope(deny=["flask"]), "flask", "denied by name"),
+        (scope(allow=["*"], deny=["evil-*"]), "evil-1", "denied by name"),
     ],
 )
-def test_names(names: NameRule, name: str, reason: str | None) -> None:
+def test_names(names: MirrorScope, name: str, reason: str | None) -> None:
     assert names.excludes(name) == reason
 
 
 def test_exact_names_need_no_project_list() -> None:
-    assert NameRule(allow=frozenset({"a", "b"})).exact == frozenset({"a", "b"})
-    assert NameRule(allow=frozenset({"a*"})).exact is None
-    assert NameRule().exact is None
+    assert scope(allow=["a", "b"]).exact == frozenset({"a", "b"})
+    assert scope(allow=["a*"]).exact is None
+    assert scope().exact is None
 
 
 def test_latest_only_counts_releases_left_by_other_rules() -> None:
@@ -60,27 +54,26 @@ def test_latest_only_counts_releases_left_by_other_rules() -> None:
         "thing-1.0-py3-none-any.whl",
         "thing-4.0rc1-py3-none-any.whl",
     )
-    linux = Filters(rules=(FileRule(for_platforms(["linux"])), FileRule(no_sdists)))
-    assert kept(Filters(latest=LatestRule(1)), page) == ["thing-3.0-cp312-cp312-win_amd64.whl"]
-    both = Filters(rules=linux.rules, latest=LatestRule(1))
+    assert kept(Filters(latest=1), page) == ["thing-3.0-cp312-cp312-win_amd64.whl"]
+    both = Filters(platforms=["linux"], sdists=False, latest=1)
     assert kept(both, page) == ["thing-2.0-cp312-cp312-manylinux_2_17_x86_64.whl"]
 
 
 def test_latest_keeps_prereleases_without_final_releases() -> None:
     page = project("thing-1.0a1.tar.gz", "thing-1.0a2.tar.gz")
-    assert kept(Filters(latest=LatestRule(1)), page) == ["thing-1.0a2.tar.gz"]
+    assert kept(Filters(latest=1), page) == ["thing-1.0a2.tar.gz"]
 
 
 def test_file_rules() -> None:
     page = project("thing-1.0.tar.gz", "thing-2.0b1.tar.gz", "thing-1.0-py3-none-any.whl", "odd")
-    assert kept(Filters(rules=(FileRule(no_prereleases),)), page) == [
+    assert kept(Filters(prereleases=False), page) == [
         "thing-1.0.tar.gz",
         "thing-1.0-py3-none-any.whl",
         "odd",
     ]
-    ranges = Filters(rules=(VersionRule({"thing": SpecifierSet(">1")}),))
+    ranges = Filters(versions={"thing": SpecifierSet(">1")})
     assert kept(ranges, page) == ["thing-2.0b1.tar.gz"]
-    assert kept(Filters(rules=(FileRule(max_size(5)),)), page) == ["odd"]
+    assert kept(Filters(max_size=5), page) == ["odd"]
 
 
 @pytest.mark.parametrize(
@@ -99,15 +92,12 @@ def test_file_rules() -> None:
     ],
 )
 def test_pythons(filename: str, requires_python: str | None, fits: bool) -> None:
-    judged = for_pythons(["3.12"])(parse(File(filename, "", requires_python=requires_python)))
-    assert (judged is None) is fits
+    page = Project("t", (File(filename, "", requires_python=requires_python),))
+    assert bool(kept(Filters(pythons=["3.12"]), page)) is fits
 
 
 @given(st.lists(st.text(max_size=20), max_size=5, unique=True))
 def test_any_file_name_is_accepted(filenames: list[str]) -> None:
-    every = Filters(
-        rules=(FileRule(for_pythons(["3.12"])), FileRule(for_platforms(["linux"]))),
-        latest=LatestRule(1),
-    )
+    every = Filters(pythons=["3.12"], platforms=["linux"], latest=1)
     page = project(*filenames)
     assert set(every.excludes(page)) <= set(filenames)

@@ -10,7 +10,7 @@ from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 from dpip.base.errors import UsageError
 from dpip.cli.main import main
 from dpip.features.mirror import mirror
-from dpip.features.mirror.dependency_closure import closure_finder
+from dpip.features.mirror.dependency_closure import find_closure
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
 
@@ -26,7 +26,7 @@ def configured(home: Path, files: dict[str, str], *named: str) -> mirror.Configu
 
 def kept(found: mirror.ConfiguredMirror) -> str:
     filters = found.selection.filters
-    assert filters.names.exact == frozenset({"lamp"})
+    assert found.selection.allow == frozenset({"lamp"})
     excluded = filters.excludes(LAMP)
     return "".join(file.filename[5] for file in LAMP.files if file.filename not in excluded)
 
@@ -88,8 +88,7 @@ def test_dependencies_are_also_resolved_under_the_constraints(tmp_path: Path) ->
         index.add("shade", wheel("shade", "1", requires=["lamp", "inhouse"]))
         index.add("lamp", wheel("lamp", "1"), wheel("lamp", "2"))
         settings = Settings(home=tmp_path, index_url=index.url)
-        find = closure_finder(settings, found.inputs.installs)
-        closure, _ = find(found.selection.roots, [], [], 1)
+        closure, _ = find_closure(settings, found.selection, found.inputs.installs)
     assert "lamp-1-py3-none-any.whl" in closure["lamp"]
     assert index.count("/simple/inhouse") == 0
 
@@ -108,6 +107,6 @@ def test_a_mirror_of_a_file_has_what_pip_needs_to_install_it(
         index.add("lamp", sdist("lamp", "1"))
         index.add("setuptools", wheel("setuptools", "80"))
         index.add("wheel", wheel("wheel", "1"))
-        find = closure_finder(Settings(home=home, index_url=index.url), found.inputs.installs)
-        closure, problems = find(found.selection.roots, [], [], 1)
+        settings = Settings(home=home, index_url=index.url)
+        closure, problems = find_closure(settings, found.selection, found.inputs.installs)
     assert (set(closure), problems) == ({"shade", "lamp", "setuptools", "wheel"}, [])

@@ -7,6 +7,7 @@ Where there is no wheel, the requirements of the build are dependencies too.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from itertools import product
 from pathlib import Path
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.errors import DpipError, UsageError
 from dpip.cache.upstream_index import upstream_of
+from dpip.features.mirror.rules.config import is_pattern
 from dpip.home import Home
 from dpip.resolver import (
     Impossible,
@@ -35,34 +37,31 @@ from dpip.store.routing_table import routes_at
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
 
-    from dpip.features.mirror.rules.scope import ClosureResult, FindClosure
+    from dpip.features.mirror.rules.config import MirrorConfig
+    from dpip.features.mirror.rules.scope import Closure
     from dpip.resolver import Pin
     from dpip.resolver.markers.environment import Target
     from dpip.settings import Settings
 
 
-def closure_finder(settings: Settings, installs: Sequence[Inputs] = ()) -> FindClosure:
-    """Return a function that resolves on the upstream of a home, with a cache in the home.
+def find_closure(
+    settings: Settings, config: MirrorConfig, installs: Sequence[Inputs] = ()
+) -> tuple[Closure, list[str]]:
+    """Return the dependencies of a mirror, and a message for each that cannot be resolved.
 
+    It resolves on the upstream of a home, with a cache in the home, which may take minutes.
     Projects with other sources are never requested from upstream, not even by a build.
-    `installs` are the requirements that are installed together.
+    `installs` are the requirements that are installed together. Raises DpipError if upstream fails.
     """
-
-    def find(
-        roots: Sequence[str], pythons: Sequence[str], platforms: Sequence[str], releases: int
-    ) -> ClosureResult:
-        upstream = upstream_of(settings)
-        directory = Home(settings.home).resolver_cache
-        directory.mkdir(parents=True, exist_ok=True)
-        routes = routes_at(settings.home)
-        places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
-        engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
-        try:
-            return _find(engine, roots, installs, list(_targets(pythons, platforms)), releases)
-        finally:
-            engine.close()
-
-    return find
+    upstream, filters = upstream_of(settings), config.filters
+    targets = list(_targets(filters.pythons, filters.platforms))
+    directory = Home(settings.home).resolver_cache
+    directory.mkdir(parents=True, exist_ok=True)
+    routes = routes_at(settings.home)
+    places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
+    engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
+    with contextlib.closing(engine):
+        return _find(engine, config.roots, installs, targets, filters.latest or 1)
 
 
 def _find(
@@ -71,7 +70,7 @@ def _find(
     installs: Sequence[Inputs],
     targets: Sequence[tuple[str, Target]],
     releases: int,
-) -> ClosureResult:
+) -> tuple[Closure, list[str]]:
     chosen: dict[str, set[str]] = {}
     problems: list[str] = []
     built: set[tuple[str, str]] = set()
@@ -139,7 +138,9 @@ def _below(requirement: Requirement, version: str) -> Requirement:
     return Requirement(requirement.name, ",".join([*bounds, f"<{version}"]), requirement.extras)
 
 
-def _targets(pythons: Sequence[str], platforms: Sequence[str]) -> Iterator[tuple[str, Target]]:
+def _targets(
+    pythons: Sequence[str] | None, platforms: Sequence[str] | None
+) -> Iterator[tuple[str, Target]]:
     """Yield every environment with its name; by default, the current one."""
     for python in pythons or (None,):
         for platform in platforms or (None,):
@@ -150,7 +151,7 @@ def _targets(pythons: Sequence[str], platforms: Sequence[str]) -> Iterator[tuple
 def _target(python: str | None, platform: str | None) -> Target:
     if platform is None or platform in ALIASES:
         return target(python, platform)
-    if set(platform) & set("*?["):
+    if is_pattern(platform):
         raise UsageError(
             f"mirror: with-dependencies cannot resolve for the pattern {platform!r}",
             hint="use linux, macos, windows, or a wheel tag",

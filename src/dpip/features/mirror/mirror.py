@@ -15,9 +15,9 @@ from filelock import FileLock, Timeout
 from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.base.output import OutputFile
-from dpip.features.mirror.dependency_closure import closure_finder
+from dpip.features.mirror.dependency_closure import find_closure
 from dpip.features.mirror.required import MirrorInputs, read_inputs
-from dpip.features.mirror.rules.config import parse_config
+from dpip.features.mirror.rules.config import parse_config, requirements_files
 from dpip.features.mirror.rules.scope import (
     MirrorScope,
     decode_closure,
@@ -36,11 +36,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.client.ipc.admin import Admin
-    from dpip.features.mirror.rules.config import MirrorConfig as Selection
-    from dpip.features.mirror.rules.filters import Required
-    from dpip.features.mirror.rules.scope import FindClosure
+    from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.sync.queue import Coverage
     from dpip.settings import Settings
+    from dpip.store.catalog.catalog import Catalog
 
 BEFORE = ".toml.before"
 """Suffix of the previous configuration after `dpip mirror init`."""
@@ -60,7 +59,7 @@ class NoMirror(DpipError):
 class ConfiguredMirror:
     """A mirror's configuration, with the contents of its requirements files."""
 
-    selection: Selection
+    selection: MirrorConfig
     table: dict[str, Any]
     inputs: MirrorInputs
 
@@ -81,15 +80,8 @@ def read(home: Path) -> ConfiguredMirror:
 
 
 def _configured(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
-    inputs = MirrorInputs()
-
-    def required(names: list[str]) -> list[Required]:
-        nonlocal inputs
-        inputs = read_inputs(home / name for name in names)
-        return inputs.required
-
-    selection = parse_config(table, required)
-    return ConfiguredMirror(selection, table, inputs)
+    inputs = read_inputs(home / name for name in requirements_files(table))
+    return ConfiguredMirror(parse_config(table, inputs.required), table, inputs)
 
 
 def write(home: Path, table: dict[str, Any]) -> Path:
@@ -216,10 +208,7 @@ def sync(
     """
     configured = read(settings.home)
     with Databases(settings.home) as databases:
-        queue = SyncQueue(databases.catalog)
-        problems = _store_closure(
-            configured, queue, closure_finder(settings, configured.inputs.installs)
-        )
+        problems = _store_closure(settings, configured, databases.catalog)
         done = _sync_in_node(node, limits, progress)
         covered = coverage(databases.catalog)
     done.problems += problems
@@ -235,28 +224,22 @@ def sync(
 
 def unknown_projects(home: Path) -> list[str]:
     """Return the names in `allow` that upstream did not have at the last sync: often typos."""
-    names = sorted(read(home).selection.filters.names.allow)
+    names = sorted(read(home).selection.allow)
     with Databases(home) as databases:
         catalog = databases.catalog
         return [name for name in names if (page := catalog.page_record(name)) and page.absent]
 
 
-def _store_closure(
-    configured: ConfiguredMirror, worklist: SyncQueue, find_closure: FindClosure
-) -> list[str]:
+def _store_closure(settings: Settings, configured: ConfiguredMirror, catalog: Catalog) -> list[str]:
     """Resolve and store the dependencies of a mirror's projects; return error messages.
 
     If resolving fails, the last resolved dependencies stay.
     """
-    selection = configured.selection
-    if not selection.with_dependencies:
+    if not configured.selection.with_dependencies:
         return []
-    latest = selection.filters.latest
     try:
-        closure, problems = find_closure(
-            selection.roots, selection.pythons, selection.platforms, latest.count if latest else 1
-        )
+        closure, problems = find_closure(settings, configured.selection, configured.inputs.installs)
     except DpipError as error:
         return [f"dependencies: {error.message}"]
-    worklist.set_mark(CLOSURE, encode_closure(closure)).result()
+    catalog.set_mark(CLOSURE, encode_closure(closure)).result()
     return problems

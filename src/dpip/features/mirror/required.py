@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.features.mirror.rules.filters import Required
@@ -58,9 +60,12 @@ def _add_lock(path: Path, files: ProjectFiles, found: MirrorInputs) -> None:
         if package.url:
             found.warnings.append(f"{path}: {package.name} is not from an index")
         else:
+            try:
+                specifier = SpecifierSet(f"=={package.version}" if package.version else "")
+            except InvalidSpecifier as error:
+                raise UsageError(f"mirror: {path}: {package.name}: {error}") from None
             # With its hashes, upstream's package of the same name and version is not mistaken
             # for one from another index.
-            specifier = f"=={package.version}" if package.version else ""
             hashes = frozenset(each.removeprefix("sha256:") for each in package.hashes)
             found.required.append(Required(package.name, specifier, hashes))
 
@@ -90,7 +95,7 @@ def _add_requirements(inputs: Inputs, found: MirrorInputs) -> None:
             extras = f"[{','.join(wanted.extras)}]" if wanted.extras else ""
             marker = f" ; {wanted.marker}" if wanted.marker else ""
             root = f"{wanted.name}{extras}{specifier}{marker}"
-            found.required.append(Required(wanted.name, specifier, root=root))
+            found.required.append(Required(wanted.name, SpecifierSet(specifier), root=root))
     inputs.excluded += (each.name for each in inputs.sources if not each.marker)
     inputs.sources = []
     found.installs.append(inputs)

@@ -24,24 +24,11 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_size
-from dpip.features.mirror.rules.filters import (
-    FileRule,
-    Filters,
-    LatestRule,
-    NameRule,
-    RequiredRule,
-    Rule,
-    VersionRule,
-    for_platforms,
-    for_pythons,
-    max_size,
-    no_prereleases,
-    no_sdists,
-)
+from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES, Filters
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from dpip.features.mirror.rules.filters import Required
 
@@ -65,70 +52,68 @@ KINDS: dict[str, type | tuple[type, ...]] = {
 class MirrorConfig:
     """Configuration of a mirror.
 
-    With `with_dependencies`, the dependencies of the requirements `roots` are mirrored too.
+    `allow` and `deny` contain normalized names and shell patterns; an empty `allow` means all. With
+    `with_dependencies`, the dependencies of the requirements `roots` are mirrored too.
     """
 
+    allow: frozenset[str]
+    deny: frozenset[str]
     filters: Filters
-    roots: tuple[str, ...] = ()
-    with_dependencies: bool = False
-    pythons: tuple[str, ...] = ()
-    platforms: tuple[str, ...] = ()
-    publish: str = ""
+    roots: tuple[str, ...]
+    with_dependencies: bool
+    publish: str
 
 
-def parse_config(
-    table: Mapping[str, Any], read: Callable[[list[str]], Sequence[Required]] = lambda _files: ()
-) -> MirrorConfig:
+def parse_config(table: Mapping[str, Any], required: Sequence[Required] = ()) -> MirrorConfig:
     """Return the configuration of a TOML table. Raises UsageError naming the key.
 
-    `read` returns what the files in `requirements` ask for.
+    `required` is what its `requirements_files` ask for.
     """
     _check_kinds(table)
-    requirements = read(table.get("requirements", []))
-    listed = [str(name) for name in table.get("allow", [])]
-    names = NameRule(
-        allow=frozenset([*map(_pattern, listed), *(each.name for each in requirements)]),
-        deny=frozenset(_pattern(str(name)) for name in table.get("deny", [])),
-    )
+    by_name: dict[str, list[Required]] = {}
+    for each in required:
+        by_name.setdefault(each.name, []).append(each)
+    listed = table.get("allow", [])
     chosen_by = [key for key in ("allow", "requirements") if key in table]
-    if chosen_by and not names.allow:
+    if chosen_by and not (listed or required):
         # Without any names, the rule would keep everything.
         raise UsageError(f"mirror: no project is named by {' or '.join(chosen_by)}")
-    rules = list(_rules(table, _ranges(table.get("versions", {}))))
-    by_name: dict[str, list[Required]] = {}
-    for each in requirements:
-        by_name.setdefault(each.name, []).append(each)
-    rules += [RequiredRule(by_name)] if by_name else []
-    roots = [name for name in listed if not set(name) & set("*?[")]
-    latest = LatestRule(table["latest"]) if "latest" in table else None
+    filters = Filters(
+        versions=_ranges(table.get("versions", {})),
+        required=by_name,
+        prereleases=table.get("prereleases", True),
+        sdists=table.get("sdists", True),
+        max_size=_number(table, "max-size"),
+        platforms=list(map(_platform, table["platforms"])) if "platforms" in table else None,
+        pythons=list(map(_python, table["pythons"])) if "pythons" in table else None,
+        latest=_number(table, "latest"),
+    )
+    roots = [name for name in listed if not is_pattern(name)]
     return MirrorConfig(
-        filters=Filters(names, tuple(rules), latest),
-        roots=(*roots, *(each.root for each in requirements if each.root)),
+        allow=frozenset([*map(normalize, listed), *by_name]),
+        deny=frozenset(map(normalize, table.get("deny", []))),
+        filters=filters,
+        roots=(*roots, *(each.root for each in required if each.root)),
         with_dependencies=table.get("with-dependencies", False),
-        pythons=tuple(table.get("pythons", ())),
-        platforms=tuple(table.get("platforms", ())),
         publish=table.get("publish", ""),
     )
 
 
-def _rules(table: Mapping[str, Any], ranges: Mapping[str, SpecifierSet]) -> Iterable[Rule]:
-    if ranges:
-        yield VersionRule(ranges)
-    if not table.get("prereleases", True):
-        yield FileRule(no_prereleases)
-    if not table.get("sdists", True):
-        yield FileRule(no_sdists)
-    if "max-size" in table:
-        yield FileRule(max_size(parse_size(str(table["max-size"]))))
-    if "platforms" in table:
-        yield FileRule(for_platforms(map(_platform, table["platforms"])))
-    if "pythons" in table:
-        yield FileRule(for_pythons(_python(str(version)) for version in table["pythons"]))
+def requirements_files(table: Mapping[str, Any]) -> Sequence[str]:
+    """Return the paths in `requirements`. Raises UsageError for an invalid table."""
+    _check_kinds(table)
+    paths: Sequence[str] = table.get("requirements", ())
+    return paths
+
+
+def is_pattern(name: str) -> bool:
+    """Return whether a name is a shell pattern."""
+    return bool(set(name) & set("*?["))
 
 
 def _platform(name: str) -> str:
     """Return a platform name. Raises UsageError for a word that can match no platform tag."""
-    if name.isalpha() and name not in {"linux", "macos", "windows", "any"}:
+    if name.isalpha() and name not in {*PLATFORM_FAMILIES, "any"}:
         raise UsageError(
             f"mirror: unknown name in platforms: {name!r}",
             hint="use linux, macos, windows, or a tag pattern such as manylinux*_x86_64",
@@ -147,25 +132,24 @@ def _check_kinds(table: Mapping[str, Any]) -> None:
         if isinstance(value, list):
             for item in value:
                 _check_item(key, item)
-    size = table.get("max-size", 1)
+
+
+def _number(table: Mapping[str, Any], key: str) -> int | None:
+    """Return a positive number, which may be written as a size; None if the key is missing."""
+    given = table.get(key)
     try:
-        size = parse_size(size) if isinstance(size, str) else size
+        number = parse_size(given) if isinstance(given, str) else given
     except UsageError as error:
-        raise UsageError(f"mirror: max-size: {error.message}", hint=error.hint) from None
-    for key, number in (("latest", table.get("latest", 1)), ("max-size", size)):
-        if number < 1:
-            raise UsageError(f"mirror: {key} must be at least 1")
+        raise UsageError(f"mirror: {key}: {error.message}", hint=error.hint) from None
+    if number is not None and number < 1:
+        raise UsageError(f"mirror: {key} must be at least 1")
+    return number
 
 
 def _check_item(key: str, item: object) -> None:
     # An unquoted 3.10 would be 3.1.
     if not isinstance(item, str) or not item.strip():
         raise UsageError(f"mirror: {key}: {item!r} must be a non-empty string", hint="quote it")
-
-
-def _pattern(name: str) -> str:
-    """Normalize a project name or shell pattern."""
-    return normalize(name)
 
 
 def _python(version: str) -> str:

@@ -1,10 +1,9 @@
-"""Filter rules of a mirror over names, projects, releases and files. Pure.
+"""Which files of a project a mirror keeps. Pure.
 
-Each rule returns the files of a project that it *excludes*, with a reason for `dpip mirror status`.
-Rules are independent of each other, except `LatestRule`, which only counts what the others left:
-"the last two releases for Linux" means two releases with a file for Linux. Names are checked first,
-before a page is fetched. When the configuration changes, the same rules are applied to the stored
-pages.
+A file that is *excluded* has a reason, for `dpip mirror status`. The rules are independent of each
+other, except `latest`, which only counts what the others left: "the last two releases for Linux"
+means two releases with a file for Linux. When the configuration changes, the same rules are applied
+to the stored pages. `scope.py` decides which projects are mirrored at all.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from __future__ import annotations
 import fnmatch
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.utils import (
@@ -24,106 +23,40 @@ from packaging.utils import (
 from packaging.version import InvalidVersion, Version
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from packaging.tags import Tag
 
     from dpip.simple.model import File, Project
 
-
 Excluded = dict[str, str]
 """File name to the reason why it is excluded."""
 
-
-NO_TAGS: frozenset[Tag] = frozenset()
+PLATFORM_FAMILIES = {"linux": "*linux*", "macos": "macosx*", "windows": "win*"}
+"""Names that stand for all the platform tags of a system."""
 
 
 @dataclass(frozen=True, slots=True)
-class ParsedFile:
+class _ParsedFile:
     """A file with version and wheel tags from its name; `version` is None if that is invalid."""
 
     file: File
-    version: Version | None
-    tags: frozenset[Tag]
+    version: Version | None = None
+    tags: frozenset[Tag] = frozenset()
+
+    def is_in(self, versions: SpecifierSet) -> bool:
+        """Return whether the file has a version in a range."""
+        return self.version is not None and versions.contains(self.version, prereleases=True)
 
 
-def parse(file: File) -> ParsedFile:
-    """Return a file with version and wheel tags from its name; never raises."""
+def _parse(file: File) -> _ParsedFile:
     try:
         if file.is_wheel:
             _, version, _, tags = parse_wheel_filename(file.filename)
-            return ParsedFile(file, version, tags)
-        return ParsedFile(file, parse_sdist_filename(file.filename)[1], NO_TAGS)
+            return _ParsedFile(file, version, tags)
+        return _ParsedFile(file, parse_sdist_filename(file.filename)[1])
     except (InvalidWheelFilename, InvalidSdistFilename, InvalidVersion):
-        return ParsedFile(file, None, NO_TAGS)
-
-
-class Rule(Protocol):
-    """A rule over the files of a project."""
-
-    def excludes(self, project: Project, files: Sequence[ParsedFile], /) -> Excluded:
-        """Return the files that this rule excludes, with reasons."""
-        ...
-
-
-@dataclass(frozen=True, slots=True)
-class NameRule:
-    """Which projects are mirrored: all, or the matches of `allow`, without `deny`.
-
-    `allow` and `deny` contain normalized names and shell patterns.
-    """
-
-    allow: frozenset[str] = frozenset()
-    deny: frozenset[str] = frozenset()
-
-    def excludes(self, name: str) -> str | None:
-        """Return why a project is excluded, or None."""
-        if _matches(name, self.deny):
-            return "denied by name"
-        if not self.allow or _matches(name, self.allow):
-            return None
-        return "not on the list"
-
-    @property
-    def exact(self) -> frozenset[str] | None:
-        """The allowed names if there are no patterns, which makes the project list unnecessary."""
-        if not self.allow or any(set(name) & set("*?[") for name in self.allow):
-            return None
-        return self.allow
-
-
-def _matches(name: str, patterns: frozenset[str]) -> bool:
-    return name in patterns or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
-
-
-@dataclass(frozen=True, slots=True)
-class FileRule:
-    """A rule over single files: `test` returns the reason to exclude a file, or None."""
-
-    test: Callable[[ParsedFile], str | None]
-
-    def excludes(self, _project: Project, files: Sequence[ParsedFile], /) -> Excluded:
-        """Return the files that fail the test."""
-        judged = ((parsed.file.filename, self.test(parsed)) for parsed in files)
-        return {filename: reason for filename, reason in judged if reason is not None}
-
-
-@dataclass(frozen=True, slots=True)
-class VersionRule:
-    """Version ranges by normalized project name, such as `{"django": ">=4.2"}`."""
-
-    ranges: Mapping[str, SpecifierSet]
-
-    def excludes(self, project: Project, files: Sequence[ParsedFile], /) -> Excluded:
-        """Exclude versions outside the project's range, and files without a version."""
-        wanted = self.ranges.get(project.name)
-        if wanted is None:
-            return {}
-        return {
-            parsed.file.filename: f"outside {wanted}"
-            for parsed in files
-            if parsed.version is None or not wanted.contains(parsed.version, prereleases=True)
-        }
+        return _ParsedFile(file)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +65,7 @@ class Required:
 
     name: str
     """Normalized."""
-    specifier: str = ""
+    specifier: SpecifierSet = field(default_factory=SpecifierSet)
     hashes: frozenset[str] = frozenset()
     """SHA-256 of the files, in hexadecimal; empty: any."""
     root: str = ""
@@ -140,129 +73,94 @@ class Required:
 
 
 @dataclass(frozen=True, slots=True)
-class RequiredRule:
-    """Of the projects that files name, the releases that any of them asks for."""
-
-    by_name: Mapping[str, Sequence[Required]]
-
-    def excludes(self, project: Project, files: Sequence[ParsedFile], /) -> Excluded:
-        """Exclude the files that meet no requirement."""
-        listed = self.by_name.get(project.name, ())
-        wanted = [(SpecifierSet(each.specifier), each.hashes) for each in listed]
-        reason = f"outside {' or '.join(dict.fromkeys(str(each) for each, _ in wanted))}"
-        excluded: Excluded = {}
-        for parsed in files if wanted else ():
-            version, sha256 = parsed.version, parsed.file.sha256
-            allowed = [
-                hashes
-                for versions, hashes in wanted
-                if not versions or (version and versions.contains(version, prereleases=True))
-            ]
-            if not allowed:
-                excluded[parsed.file.filename] = reason
-            elif sha256 and all(hashes and sha256 not in hashes for hashes in allowed):
-                excluded[parsed.file.filename] = "not in the lock file"
-        return excluded
-
-
-@dataclass(frozen=True, slots=True)
-class LatestRule:
-    """The newest `count` releases.
-
-    As for installers, pre-releases and yanked releases count only if there are no others.
-    """
-
-    count: int
-
-    def excludes(self, _project: Project, files: Sequence[ParsedFile], /) -> Excluded:
-        """Exclude all but the newest releases among `files`."""
-        usable = [parsed for parsed in files if parsed.file.yanked is None] or files
-        versions = sorted({p.version for p in usable if p.version is not None}, reverse=True)
-        final = [version for version in versions if not version.is_prerelease]
-        kept = set((final or versions)[: self.count])
-        return {
-            parsed.file.filename: f"not among the newest {self.count}"
-            for parsed in files
-            if parsed.version not in kept
-        }
-
-
-@dataclass(frozen=True, slots=True)
 class Filters:
-    """All rules of a mirror. `rules` are independent; `latest` is applied to what they leave."""
+    """The rules about files, named as in mirror.toml. One that is None excludes nothing."""
 
-    names: NameRule = field(default_factory=NameRule)
-    rules: tuple[Rule, ...] = ()
-    latest: LatestRule | None = None
+    versions: Mapping[str, SpecifierSet] = field(default_factory=dict)
+    """Version ranges by normalized project name, such as `{"django": ">=4.2"}`."""
+    required: Mapping[str, Sequence[Required]] = field(default_factory=dict)
+    """Of the projects that files name, the releases that any of them asks for."""
+    prereleases: bool = True
+    sdists: bool = True
+    max_size: int | None = None
+    """In bytes. Files of unknown size are kept."""
+    platforms: Sequence[str] | None = None
+    """Shell patterns for the platform tags of wheels, or `PLATFORM_FAMILIES`."""
+    pythons: Sequence[str] | None = None
+    """Versions of CPython, such as "3.12"."""
+    latest: int | None = None
 
     def excludes(self, project: Project) -> Excluded:
         """Return every file of the project that is excluded, with a reason."""
-        reason = self.names.excludes(project.name)
-        if reason is not None:
-            return {file.filename: reason for file in project.files}
-        files = [parse(file) for file in project.files]
         excluded: Excluded = {}
-        for rule in self.rules:
-            excluded = {**rule.excludes(project, files), **excluded}
+        left: list[_ParsedFile] = []
+        for parsed in map(_parse, project.files):
+            if reason := self._reason(project.name, parsed):
+                excluded[parsed.file.filename] = reason
+            else:
+                left.append(parsed)
         if self.latest is not None:
-            left = [parsed for parsed in files if parsed.file.filename not in excluded]
-            excluded |= self.latest.excludes(project, left)
+            newest = _newest(left, self.latest)
+            older = (parsed.file.filename for parsed in left if parsed.version not in newest)
+            excluded |= dict.fromkeys(older, f"not among the newest {self.latest}")
         return excluded
 
+    def _reason(self, project: str, parsed: _ParsedFile) -> str | None:
+        """Return why a file is excluded, whatever the other files are; None if it is not."""
+        file, versions = parsed.file, self.versions.get(project)
+        if versions is not None and not parsed.is_in(versions):
+            return f"outside {versions}"
+        if not self.prereleases and parsed.version is not None and parsed.version.is_prerelease:
+            return "a pre-release"
+        if not self.sdists and not file.is_wheel:
+            return "a source distribution"
+        if self.max_size is not None and (file.size or 0) > self.max_size:
+            return f"larger than {self.max_size} bytes"
+        if self.platforms is not None and not _is_for_platform(parsed, self.platforms):
+            return "for another platform"
+        if self.pythons is not None and not any(
+            _is_for_python(parsed, one) for one in self.pythons
+        ):
+            return "for another Python"
+        if project in self.required:
+            return _why_not_required(parsed, self.required[project])
+        return None
 
-def no_prereleases(parsed: ParsedFile) -> str | None:
-    """Exclude pre-releases and development releases."""
-    is_pre = parsed.version is not None and parsed.version.is_prerelease
-    return "a pre-release" if is_pre else None
+
+def _why_not_required(parsed: _ParsedFile, required: Sequence[Required]) -> str | None:
+    """Return why a file meets none of the requirements for its project, or None."""
+    # Without a specifier, a requirement also takes a file whose version cannot be read.
+    matching = [each for each in required if not each.specifier or parsed.is_in(each.specifier)]
+    if not matching:
+        return f"outside {' or '.join(dict.fromkeys(str(each.specifier) for each in required))}"
+    sha256 = parsed.file.sha256
+    if sha256 and all(each.hashes and sha256 not in each.hashes for each in matching):
+        return "not in the lock file"
+    return None
 
 
-def no_sdists(parsed: ParsedFile) -> str | None:
-    """Exclude source distributions."""
-    return None if parsed.file.is_wheel else "a source distribution"
+def _newest(files: Sequence[_ParsedFile], count: int) -> set[Version]:
+    """Return the newest releases among some files.
 
-
-def max_size(size: int) -> Callable[[ParsedFile], str | None]:
-    """Exclude files larger than `size` bytes; files of unknown size are kept."""
-
-    def test(parsed: ParsedFile) -> str | None:
-        known = parsed.file.size
-        return f"larger than {size} bytes" if known is not None and known > size else None
-
-    return test
-
-
-def for_platforms(patterns: Iterable[str]) -> Callable[[ParsedFile], str | None]:
-    """Keep pure Python wheels, sdists, and wheels whose platform tag matches a shell pattern.
-
-    linux, macos and windows stand for all their platform tags.
+    As for installers, pre-releases and yanked releases count only if there are no others.
     """
-    families = {"linux": ["*linux*"], "macos": ["macosx*"], "windows": ["win*"]}
-    globs = [glob for pattern in patterns for glob in families.get(pattern, [pattern])]
-
-    def test(parsed: ParsedFile) -> str | None:
-        platforms = {tag.platform for tag in parsed.tags}
-        if not platforms or "any" in platforms:
-            return None
-        if any(fnmatch.fnmatchcase(p, glob) for p in platforms for glob in globs):
-            return None
-        return "for another platform"
-
-    return test
+    usable = [parsed for parsed in files if parsed.file.yanked is None] or files
+    versions = sorted({p.version for p in usable if p.version is not None}, reverse=True)
+    final = [version for version in versions if not version.is_prerelease]
+    return set((final or versions)[:count])
 
 
-def for_pythons(versions: Iterable[str]) -> Callable[[ParsedFile], str | None]:
-    """Keep files that can be installed on one of these CPython versions, such as "3.12"."""
-    targets = [tuple(int(part) for part in version.split(".")[:2]) for version in versions]
-
-    def test(parsed: ParsedFile) -> str | None:
-        if any(_installable(parsed, major, minor) for major, minor in targets):
-            return None
-        return "for another Python"
-
-    return test
+def _is_for_platform(parsed: _ParsedFile, wanted: Iterable[str]) -> bool:
+    """Return True for pure Python wheels, sdists, and wheels for one of the platforms."""
+    platforms = {tag.platform for tag in parsed.tags}
+    if not platforms or "any" in platforms:
+        return True
+    patterns = [PLATFORM_FAMILIES.get(name, name) for name in wanted]
+    return any(fnmatch.fnmatchcase(one, pattern) for one in platforms for pattern in patterns)
 
 
-def _installable(parsed: ParsedFile, major: int, minor: int) -> bool:
+def _is_for_python(parsed: _ParsedFile, python: str) -> bool:
+    major, minor = map(int, python.split(".")[:2])
     if not _python_allows(parsed.file.requires_python, major, minor):
         return False
     return not parsed.tags or any(_tag_fits(tag, major, minor) for tag in parsed.tags)

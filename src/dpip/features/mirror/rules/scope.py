@@ -2,31 +2,22 @@
 
 from __future__ import annotations
 
+import fnmatch
 import hashlib
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from dpip.features.mirror.rules.filters import NameRule
+from dpip.features.mirror.rules.config import is_pattern
 
 if TYPE_CHECKING:
     from dpip.features.mirror.rules.config import MirrorConfig
-    from dpip.features.mirror.rules.filters import Excluded, Filters
+    from dpip.features.mirror.rules.filters import Excluded
     from dpip.simple.model import Project
 
 Closure = Mapping[str, frozenset[str]]
 """Normalized project name to the files that the resolver chose for any Python and platform."""
-
-ClosureResult = tuple[Closure, list[str]]
-"""A closure, and an error message for each environment that cannot be resolved."""
-
-FindClosure = Callable[[Sequence[str], Sequence[str], Sequence[str], int], ClosureResult]
-"""Resolves (requirements, Python versions, platforms, number of latest releases) to a closure.
-
-May take minutes: call it in a thread. Raises DpipError if upstream fails.
-"""
-_ANY = NameRule()
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,37 +35,34 @@ class MirrorScope:
 
     def excludes(self, name: str) -> str | None:
         """Return why a project is excluded, or None."""
-        reason = self.config.filters.names.excludes(name)
-        if reason is None or reason.startswith("denied"):
-            return reason
-        return None if name in self.closure else reason
+        allow = self.config.allow
+        if _matches(name, self.config.deny):
+            return "denied by name"
+        if not allow or _matches(name, allow) or name in self.closure:
+            return None
+        return "not on the list"
 
     @property
     def exact(self) -> frozenset[str] | None:
-        """All mirrored names if there are no patterns, see `NameRule.exact`."""
-        names = self.config.filters.names.exact
-        return None if names is None else names | self.closure.keys()
-
-    def excluded_files(self, project: Project) -> Excluded:
-        """Return the excluded files of a page, with reasons."""
-        reason = self.excludes(project.name)
-        if reason is not None:
-            return {file.filename: reason for file in project.files}
-        chosen = self.closure.get(project.name, frozenset())
-        excluded = self._filters.excludes(project)
-        return {name: why for name, why in excluded.items() if name not in chosen}
+        """All allowed names if there are no patterns, which makes the project list unnecessary."""
+        allow = self.config.allow
+        if not allow or any(map(is_pattern, allow)):
+            return None
+        return allow | self.closure.keys()
 
     def filter_page(self, project: Project) -> tuple[Project, Excluded]:
-        """Return the filtered page, and the excluded files."""
-        left_out = self.excluded_files(project)
+        """Return the filtered page of a mirrored project, and the excluded files."""
+        chosen = self.closure.get(project.name, frozenset())
+        excluded = self.config.filters.excludes(project)
+        left_out = {name: why for name, why in excluded.items() if name not in chosen}
         if not left_out:
             return project, left_out
         kept = tuple(file for file in project.files if file.filename not in left_out)
         return replace(project, files=kept), left_out
 
-    @property
-    def _filters(self) -> Filters:
-        return replace(self.config.filters, names=_ANY)
+
+def _matches(name: str, patterns: frozenset[str]) -> bool:
+    return name in patterns or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
 
 
 def fingerprint(table: Mapping[str, object], texts: Sequence[str], closure: Closure) -> str:
