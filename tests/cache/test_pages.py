@@ -16,8 +16,8 @@ from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
 from dpip.cache.pages.clients import PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.mirror.rules.config import parse_config
-from dpip.features.mirror.rules.filtered_source import FilteredPages
 from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.simple.client.index_client import Fetched, received
 from dpip.simple.model import File, Project
@@ -275,7 +275,7 @@ def test_file_yanked_by_news_stays_yanked_until_a_newer_page(mirror: Mirror) -> 
 
 def test_pages_of_peers_are_filtered(mirror: Mirror) -> None:
     scope = MirrorScope(parse_config({"allow": ["a"], "latest": 1}), fingerprint="r")
-    selected = FilteredPages(mirror.index, lambda: scope, mirror.catalog)
+    selected = MirroredPages(mirror.index, lambda: scope, mirror.catalog)
     pages = mirror.pages(through=selected)
     files = tuple(File(f"a-{n}.0.tar.gz", f"http://x.invalid/{n}") for n in (1, 2))
 

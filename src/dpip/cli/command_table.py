@@ -257,6 +257,7 @@ def root_at_address(settings: Settings, archives: Archives, address: str, *, fet
 
 def filtered_upstream(upstream: ConfiguredIndex, home: Path, catalog: Catalog) -> PageFetcher:
     """Return the pages of upstream as the node would store them, for a command that stores some."""
+    from dpip.features.mirror.mirror import LiveScope
     from dpip.features.mirror.mirrored_pages import MirroredPages
 
-    return MirroredPages(upstream, home, catalog)
+    return MirroredPages(upstream, LiveScope(home, catalog), catalog)

@@ -8,6 +8,7 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.features.mirror.mirror import LiveScope
 from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.node.index import UpstreamLayer
 from dpip.node.monitoring.refusals import Explainer, Refusal
@@ -23,6 +24,7 @@ class MirrorLayer(UpstreamLayer, Explainer):
 
     def __init__(self, core: NodeCore) -> None:
         self._core = core
+        self._scope = LiveScope(core.settings.home, core.stored.catalog)
 
     @property
     def is_active(self) -> bool:
@@ -36,8 +38,7 @@ class MirrorLayer(UpstreamLayer, Explainer):
 
     def with_pages(self, pages: PageFetcher) -> PageFetcher:
         """Return pages without the files that the rules exclude."""
-        core = self._core
-        return MirroredPages(pages, core.settings.home, core.stored.catalog)
+        return MirroredPages(pages, self._scope, self._core.stored.catalog)
 
     async def excluded(self, name: str) -> Refusal | None:
         """Return the rule of a mirror that excludes a project, or most of its missing files."""

@@ -24,7 +24,7 @@ from dpip.features.mirror.rules.scope import (
     encode_closure,
     fingerprint,
 )
-from dpip.features.mirror.sync.queue import SyncQueue, coverage
+from dpip.features.mirror.sync.queue import coverage
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.features.published.kubo import KuboUnavailable
 from dpip.features.published.own_index import publish_mirror
@@ -119,9 +119,9 @@ def _edited(path: Path, table: dict[str, Any]) -> bytes:
     return toml_files.encode(document)
 
 
-def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
+def scope_of(configured: ConfiguredMirror, catalog: Catalog) -> MirrorScope:
     """Return the scope of the mirror, with the last resolved dependencies."""
-    found = worklist.get_mark(CLOSURE) if configured.selection.with_dependencies else None
+    found = catalog.get_mark(CLOSURE) if configured.selection.with_dependencies else None
     closure = decode_closure(found) if found else {}
     table = {key: value for key, value in configured.table.items() if key != "publish"}
     rules = fingerprint(table, list(configured.inputs.texts.values()), closure)
@@ -131,26 +131,29 @@ def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
 class LiveScope:
     """The scope of a mirror, read again when its files or dependencies change."""
 
-    def __init__(self, home: Path, worklist: SyncQueue) -> None:
+    def __init__(self, home: Path, catalog: Catalog) -> None:
         self._home = home
-        self._worklist = worklist
-        self._files: tuple[Path, ...] = (Home(home).mirror_config,)
+        self._catalog = catalog
+        self._rules_file = Home(home).mirror_config
+        self._files: tuple[Path, ...] = (self._rules_file,)
         self._seen: tuple[object, ...] | None = None
         self._scope: MirrorScope | None = None
 
-    def __call__(self) -> MirrorScope:
-        """Return the current scope. Raises UsageError and NoMirror."""
+    def __call__(self) -> MirrorScope | None:
+        """Return the current scope; None if the home is no mirror. Raises UsageError."""
+        if not self._rules_file.is_file():
+            return None
         seen = self._state()
         if self._scope is None or seen != self._seen:
             configured = read(self._home)
-            self._files = (Home(self._home).mirror_config, *configured.inputs.texts)
+            self._files = (self._rules_file, *configured.inputs.texts)
             self._seen = self._state()
-            self._scope = scope_of(configured, self._worklist)
+            self._scope = scope_of(configured, self._catalog)
         return self._scope
 
     def _state(self) -> tuple[object, ...]:
         """Return a value that changes with the scope."""
-        return (*map(_changed, self._files), self._worklist.get_mark(CLOSURE))
+        return (*map(_changed, self._files), self._catalog.get_mark(CLOSURE))
 
 
 def _changed(path: Path) -> tuple[int, int]:

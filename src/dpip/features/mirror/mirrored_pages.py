@@ -1,76 +1,126 @@
-"""The upstream index, filtered by the rules of a mirror.
+"""Pages of the upstream index, filtered by the rules of a mirror.
 
-`mirror.toml` may be created, changed and deleted while a node runs, so each request checks it.
-Stored pages record the rules that were applied, and are requested again when these change.
+`mirror.toml` may be created, changed and deleted while a node runs, so each request asks for the
+rules. The validator of a stored page contains a fingerprint of those that have filtered it. After
+the rules have changed, upstream is asked for the whole page again.
 """
 
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.cache.protocols import is_filtering
-from dpip.features.mirror.mirror import LiveScope
-from dpip.features.mirror.rules.filtered_source import (
-    FilteredPages,
-    has_rules,
-    validators_under_rules,
-)
-from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.home import Home
+from dpip.simple.model import ProjectEntry
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-    from pathlib import Path
+    from collections.abc import AsyncIterator, Callable, Iterator
 
     from dpip.cache.protocols import PageFetcher
+    from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.simple.client import Fetched
-    from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
 
+_MARK = "rules-"
+"""Prefix of our validators; an ETag of a server starts with a quotation mark or W/."""
+
 
 class MirroredPages:
-    """A PageFetcher: `upstream`, filtered if the home has rules."""
+    """A PageFetcher that filters another one; its project list is that of the stored pages.
 
-    def __init__(self, upstream: PageFetcher, home: Path, catalog: Catalog) -> None:
+    `scope` returns the current rules, and raises UsageError for invalid ones. If it returns None,
+    the home is no mirror, and everything is upstream's.
+    """
+
+    def __init__(
+        self, upstream: PageFetcher, scope: Callable[[], MirrorScope | None], catalog: Catalog
+    ) -> None:
         self._upstream = upstream
-        self._rules_file = Home(home).mirror_config
-        self._filtered = FilteredPages(upstream, LiveScope(home, SyncQueue(catalog)), catalog)
+        self._scope = scope
+        self._catalog = catalog
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
-        """Return a page. Raises UsageError for invalid rules."""
-        source = self._source()
-        if source is self._upstream and known is not None:
-            # The stored page may have been filtered by rules that no longer exist.
-            known = validators_under_rules(known, "")
-        return await source.fetch(name, known)
+        """Return a page without the excluded files."""
+        scope = self._scope_with(name)
+        if known is not None:
+            # A page that other rules have filtered is requested whole, even if none exist now.
+            rules, etag = _split(known.etag)
+            known = replace(known, etag=etag) if rules == _fingerprint(scope) else None
+        return _filtered(scope, name, await self._upstream.fetch(name, known))
 
-    async def filter_page(self, name: str, page: Fetched) -> Fetched:
+    async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
         """Apply the rules to a page from another source, such as a peer."""
-        source = self._source()
-        return await source.filter_page(name, page) if is_filtering(source) else page
+        return _filtered(self._scope_with(name), name, fetched)
 
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page was stored with the current rules, or without rules."""
         try:
-            source = self._source()
-            if is_filtering(source):
-                return source.is_current(etag)
+            scope = self._scope()
         except DpipError as error:
             # With invalid rules, stored pages are served unchanged.
             log.warning("rules of the mirror: %s", error.message)
             return True
-        return not has_rules(etag)
+        return _split(etag)[0] == _fingerprint(scope)
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""
-        return self._source().projects()
+        return self._stored_projects() if self._is_mirror() else self._upstream.projects()
 
-    def _source(self) -> PageFetcher:
-        if not self._rules_file.is_file():
-            return self._upstream
-        return self._filtered
+    def _is_mirror(self) -> bool:
+        try:
+            return self._scope() is not None
+        except DpipError:
+            # Its rules are invalid, but its stored pages are still served.
+            return True
+
+    async def _stored_projects(self) -> AsyncIterator[ProjectEntry]:
+        for entry in stored_projects(self._catalog):
+            yield entry
+
+    def _scope_with(self, name: str) -> MirrorScope | None:
+        """Return the current rules. Raises ProjectNotFound if they exclude a project."""
+        scope = self._scope()
+        if scope is not None and (reason := scope.excludes(name)):
+            hint = "see mirror.toml in the home of the node"
+            raise ProjectNotFound(f"{name!r} is not mirrored: {reason}", hint=hint, project=name)
+        return scope
+
+
+def stored_projects(catalog: Catalog) -> Iterator[ProjectEntry]:
+    """Yield the projects whose stored pages are from upstream, sorted by name."""
+    last = ""
+    while rows := catalog.page_names(after=last):
+        for name, serial, source in rows:
+            if source == DEFAULT_SOURCE:
+                yield ProjectEntry(name, serial)
+        last = rows[-1][0]
+
+
+def _filtered(scope: MirrorScope | None, name: str, fetched: Fetched) -> Fetched:
+    if scope is None:
+        return fetched
+    if scope.fingerprint:
+        etag = f"{_MARK}{scope.fingerprint} {fetched.validators.etag or ''}"
+        fetched = replace(fetched, validators=replace(fetched.validators, etag=etag))
+    if fetched.project is None:
+        return fetched
+    project, left_out = scope.filter_page(replace(fetched.project, name=name))
+    return replace(fetched, project=project, left_out=left_out)
+
+
+def _fingerprint(scope: MirrorScope | None) -> str:
+    return "" if scope is None else scope.fingerprint
+
+
+def _split(etag: str | None) -> tuple[str, str | None]:
+    """Return the fingerprint in the ETag of a stored page, which may be "", and upstream's ETag."""
+    if etag is None or not etag.startswith(_MARK):
+        return "", etag
+    rules, _, upstreams = etag.removeprefix(_MARK).partition(" ")
+    return rules, upstreams or None

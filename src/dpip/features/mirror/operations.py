@@ -76,7 +76,7 @@ class NodeSync:
         catalog, upstream = self._stored.catalog, self._index.upstream
         # The sync applies the rules itself, so it asks for pages that they have not filtered.
         queue, pages = SyncQueue(catalog), self._followed.with_pages(self._pages.nearest)
-        scope = mirror.scope_of(configured, queue)
+        scope = mirror.scope_of(configured, catalog)
         return Sync(
             upstream=pages,
             scope=scope,

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.storing import store_page
-from dpip.features.mirror.rules.filtered_source import FilteredPages
+from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
 from dpip.features.mirror.sync.plan import SyncPlanner
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
@@ -108,7 +108,7 @@ class Sync:
     ) -> None:
         self._owner_only = owner_only
         self._origin = origin
-        self._upstream = FilteredPages(upstream, lambda: scope, catalog)
+        self._upstream = MirroredPages(upstream, lambda: scope, catalog)
         self._catalog = catalog
         self._queue = queue
         self._archives = archives
