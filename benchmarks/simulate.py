@@ -36,7 +36,7 @@ from dpip.cache.files.sources import OriginSource
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.features.mirror.sync.plan import RULES
-from dpip.features.mirror.sync.queue import SyncQueue, coverage
+from dpip.features.mirror.sync.queue import coverage
 from dpip.features.mirror.sync.sync import Sync
 from dpip.features.published.publish import ProjectChange, Publisher
 from dpip.features.published.tree import PublishedFile
@@ -99,8 +99,7 @@ def resident(pid: int) -> float:
 def sync(home: Path, projects: int) -> dict[str, float]:
     """Follow an upstream in which some projects changed, then read the changes."""
     catalog = Catalog(home / "cache.db")
-    worklist = SyncQueue(catalog)
-    worklist.set_mark(RULES, "").result()
+    catalog.set_mark(RULES, "").result()
     count = min(CHANGES, projects // 2)
     changed = frozenset(random.Random(2).sample(range(projects), count))
     upstream: Any = MemoryUpstream(projects, changed)
@@ -110,7 +109,6 @@ def sync(home: Path, projects: int) -> dict[str, float]:
         scope=MirrorScope(parse_config({})),
         is_own=lambda _: True,
         catalog=catalog,
-        queue=worklist,
         archives=archives,
         downloader=Downloader(
             sources=[OriginSource(upstream)],

@@ -46,7 +46,6 @@ class Follower:
                 scope=scope,
                 is_own=own,
                 catalog=m.catalog,
-                queue=self.worklist,
                 archives=m.archives,
                 downloader=m.downloader,
                 now=m.clock,

@@ -9,7 +9,7 @@ from tests.cache.homes import Mirror
 from tests.features.mirror.follower import Follower
 
 from dpip.base.errors import DiskFull
-from dpip.features.mirror.sync.queue import coverage, failing, missing
+from dpip.features.mirror.sync.queue import coverage
 from dpip.simple.model import Project
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.store.catalog.records import PageRecord
@@ -128,7 +128,7 @@ def test_page_older_than_the_list_is_requested_again(follower: Follower) -> None
     done = follower.sync()
     assert (done.done, done.failed) == (1, 1)
     assert follower.listed("a") == ["a-1.0-py3-none-any.whl"]
-    [late] = failing(follower.mirror.catalog, 9)
+    [late] = follower.worklist.failing(9)
     assert "older than its list" in late.problem
     stale = False
     follower.sync()
@@ -183,9 +183,9 @@ def test_missing_file_is_reported(follower: Follower) -> None:
     follower.release("a", "1.0", 1)
     follower.mirror.index.files.clear()
     assert follower.sync().failed == 1
-    [lacking] = missing(follower.mirror.catalog, 9)
+    [lacking] = follower.mirror.catalog.missing_files(9)
     assert lacking.filename == "a-1.0-py3-none-any.whl"
-    assert lacking.filename in failing(follower.mirror.catalog, 9)[0].problem
+    assert lacking.filename in follower.worklist.failing(9)[0].problem
 
 
 def test_full_disk_stops_the_sync(follower: Follower, monkeypatch: pytest.MonkeyPatch) -> None:

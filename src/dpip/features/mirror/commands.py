@@ -240,13 +240,21 @@ def _status(config: Settings, *, as_json: bool) -> int:
     with Databases(config.home) as databases:
         catalog = databases.catalog
         covered = queue.coverage(catalog)
-        failing = queue.failing(catalog, SHOWN)
-        missing = queue.missing(catalog, SHOWN)
+        failing = queue.SyncQueue(catalog).failing(SHOWN)
+        missing = catalog.missing_files(SHOWN)
     answer = _answer(covered) | {
         "failing_projects": [
             {"name": one.name, "failures": one.failures, "problem": one.problem} for one in failing
         ],
-        "missing_files": [asdict(one) for one in missing],
+        "missing_files": [
+            {
+                "project": one.project,
+                "filename": one.filename,
+                "sha256": one.sha256,
+                "size": one.size,
+            }
+            for one in missing
+        ],
     }
     lines = [*_lines(covered)]
     _add_head(config, answer, lines)

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.http.pip_config import connection_settings
 from dpip.features.mirror import mirror
-from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.mirror.sync.sync import Sync, SyncLimits
 
 if TYPE_CHECKING:
@@ -26,22 +25,17 @@ class NodeSync:
     """The operations of the admin API for `dpip mirror sync`."""
 
     def __init__(self, core: NodeCore, followed: FollowedLayer) -> None:
-        self._settings = core.settings
-        self._stored = core.stored
-        self._index = core.index
-        self._pages = core.pages
-        self._downloader = core.downloader
-        self._traffic = core.traffic
+        self._core = core
         self._followed = followed
         self.questions: Operations = {"upstream": self.upstream}
         self.changes: Operations = {"sync": self.sync}
 
     async def upstream(self) -> dict[str, Any]:
         """Return the node's settings `offline` and `index_url`, and what it takes from pip."""
-        url = await self._index.upstream.url_with_login()
+        url = await self._core.index.upstream.url_with_login()
         return {
-            "offline": self._settings.offline,
-            "index_url": self._settings.index_url,
+            "offline": self._core.settings.offline,
+            "index_url": self._core.settings.index_url,
             "url": url,
             "connection": await asyncio.to_thread(connection_settings),
         }
@@ -51,11 +45,11 @@ class NodeSync:
 
         The command holds the lock of the sync, and has stored the dependencies of the projects.
         """
-        traffic = self._traffic
+        traffic = self._core.traffic
         if self._followed.is_active:
             # Otherwise the mirror would lag behind them until the node next looks for heads.
             await self._followed.following.refresh()
-        configured = await asyncio.to_thread(mirror.read, self._settings.home)
+        configured = await asyncio.to_thread(mirror.read, self._core.settings.home)
         work = self._build(configured, SyncLimits(workers, max_wait, recheck))
         files, saved = traffic.total["peer_files"], traffic.saved_by_deltas
         running = asyncio.create_task(work.run())
@@ -73,20 +67,17 @@ class NodeSync:
         yield {"round": work.round, "done": True}
 
     def _build(self, configured: mirror.ConfiguredMirror, limits: SyncLimits) -> Sync:
-        catalog, upstream = self._stored.catalog, self._index.upstream
-        # The sync applies the rules itself, so it asks for pages that they have not filtered.
-        queue, pages = SyncQueue(catalog), self._followed.with_pages(self._pages.nearest)
-        scope = mirror.scope_of(configured, catalog)
+        core, catalog = self._core, self._core.stored.catalog
         return Sync(
-            upstream=pages,
-            scope=scope,
-            is_own=lambda name: not self._index.is_private(name),
+            # The sync applies the rules itself, so it asks for pages that they have not filtered.
+            upstream=self._followed.with_pages(core.pages.nearest),
+            scope=mirror.scope_of(configured, catalog),
+            is_own=lambda name: not core.index.is_private(name),
             catalog=catalog,
-            queue=queue,
-            archives=self._stored.contents.files,
-            downloader=self._downloader,
+            archives=core.stored.contents.files,
+            downloader=core.downloader,
             now=time.time,
             limits=limits,
-            owner_only=self._stored.owner_files,
-            origin=upstream,
+            owner_only=core.stored.owner_files,
+            origin=core.index.upstream,
         )

@@ -179,7 +179,8 @@ class Views:
         if self._coverage is None or self._coverage[0] < began:
             counted = queue.coverage(self._catalog)
             self._coverage = began + (time.monotonic() - began) * COUNT_PAUSE, counted
-        return {"coverage": self._coverage[1], "failing": queue.failing(self._catalog, PAGE_SIZE)}
+        failing = queue.SyncQueue(self._catalog).failing(PAGE_SIZE)
+        return {"coverage": self._coverage[1], "failing": failing}
 
     def _uploads(self, name: str) -> list[tuple[File, str]]:
         """Return the files that stand beside upstream's, each with its uploader, if known."""

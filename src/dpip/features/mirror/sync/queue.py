@@ -5,16 +5,14 @@ An interrupted sync continues with the remaining projects.
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.features.mirror.sync.due import FollowedProject
-from dpip.simple.model import ProjectEntry
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator, Sequence
+    import sqlite3
+    from collections.abc import Iterator, Sequence
     from concurrent.futures import Future
 
     from dpip.features.mirror.sync.due import SyncItem
@@ -22,6 +20,8 @@ if TYPE_CHECKING:
 
 
 CHUNK = 1000
+SERIAL = "serial"
+"""Key of the newest serial of the last project list in the catalog."""
 _ROW = "name, serial, checked_at, listed, due_at, failures, problem"
 
 
@@ -30,7 +30,6 @@ class SyncQueue:
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        self.get_mark, self.set_mark = catalog.get_mark, catalog.set_mark
 
     def all(self) -> Iterator[FollowedProject]:
         """Stream all mirrored projects, sorted by name."""
@@ -115,55 +114,8 @@ class SyncQueue:
         return [FollowedProject(row[0], row[1], row[2], bool(row[3]), *row[4:]) for row in rows]
 
 
-class SortedProjectList:
-    """Sorts a project list on disk, because indexes send it in any order."""
-
-    def __init__(self) -> None:
-        # An empty name opens a temporary database on disk, deleted when it is closed.
-        self._rows = sqlite3.connect("")
-        self._rows.execute("CREATE TABLE listed (name TEXT PRIMARY KEY, serial INTEGER)")
-        self.count = 0
-        self.newest: int | None = None
-        """The highest serial of the list."""
-
-    async def load(self, entries: AsyncIterator[ProjectEntry]) -> None:
-        """Read the whole list."""
-        batch: list[tuple[str, int | None]] = []
-        async for entry in entries:
-            batch.append((entry.key, entry.last_serial))
-            if len(batch) == CHUNK:
-                self._put(batch)
-        self._put(batch)
-
-    def __iter__(self) -> Iterator[ProjectEntry]:
-        with closing(self._rows.execute("SELECT name, serial FROM listed ORDER BY name")) as rows:
-            for name, serial in rows:
-                yield ProjectEntry(name, serial)
-
-    def close(self) -> None:
-        """Delete the temporary database."""
-        self._rows.close()
-
-    def _put(self, batch: list[tuple[str, int | None]]) -> None:
-        self._rows.executemany("INSERT OR REPLACE INTO listed VALUES (?,?)", batch)
-        self.count += len(batch)
-        serials = [serial for _, serial in batch if serial is not None]
-        self.newest = max([*serials, self.newest or 0]) if serials else self.newest
-        batch.clear()
-
-
 # Coverage statistics scan whole database indexes, which takes seconds for millions of files: use
 # them in commands, not in requests.
-
-
-@dataclass(frozen=True, slots=True)
-class MissingFile:
-    """A listed file that is not stored; `size` is in bytes if upstream gives it."""
-
-    project: str
-    filename: str
-    sha256: str | None
-    size: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,13 +143,12 @@ class Coverage:
 
 def coverage(catalog: Catalog) -> Coverage:
     """Count the mirrored projects, and the listed and stored files."""
-    worklist = SyncQueue(catalog)
-    counts = worklist.counts()
+    counts = SyncQueue(catalog).counts()
     files, size, stored, stored_size = catalog.coverage()
     gone = catalog.read(
         "SELECT reason, count(*) FROM tombstones WHERE index_url='' GROUP BY reason ORDER BY reason"
     )
-    serial = worklist.get_mark("serial")
+    serial = catalog.get_mark(SERIAL)
     return Coverage(
         projects=counts["followed"],
         late=counts["due"] - counts["failing"],
@@ -209,14 +160,3 @@ def coverage(catalog: Catalog) -> Coverage:
         gone=dict(gone),
         serial=int(serial) if serial else None,
     )
-
-
-def missing(catalog: Catalog, limit: int) -> list[MissingFile]:
-    """Return up to `limit` listed files that are not stored."""
-    files = catalog.missing_files(limit)
-    return [MissingFile(file.project, file.filename, file.sha256, file.size) for file in files]
-
-
-def failing(catalog: Catalog, limit: int) -> list[FollowedProject]:
-    """Return up to `limit` failing projects, most failures first."""
-    return SyncQueue(catalog).failing(limit)

@@ -26,7 +26,8 @@ from dpip.base.errors import DpipError
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
-from dpip.features.mirror.sync.plan import SyncPlanner
+from dpip.features.mirror.sync.plan import apply_changed_rules, mirrored_projects, queue_changes
+from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
-    from dpip.features.mirror.sync.queue import SyncQueue
     from dpip.ipfs.archive import ArchiveStore
     from dpip.simple.client import Fetched
     from dpip.store.catalog.catalog import Catalog
@@ -98,7 +98,6 @@ class Sync:
         scope: MirrorScope,
         is_own: Callable[[str], bool],
         catalog: Catalog,
-        queue: SyncQueue,
         archives: ArchiveStore,
         downloader: Downloader,
         now: Callable[[], float],
@@ -108,24 +107,18 @@ class Sync:
     ) -> None:
         self._owner_only = owner_only
         self._origin = origin
+        self._scope = scope
+        self._is_own = is_own
+        self._unfiltered = upstream
         self._upstream = MirroredPages(upstream, lambda: scope, catalog)
         self._catalog = catalog
-        self._queue = queue
+        self._queue = SyncQueue(catalog)
         self._archives = archives
         self._downloader = downloader
         self._now = now
         self._limits = limits or SyncLimits()
         # For all projects together: one alone may have thousands of files.
         self._files = asyncio.Semaphore(self._limits.workers)
-        self._planner = SyncPlanner(
-            upstream=upstream,
-            scope=scope,
-            is_own=is_own,
-            catalog=catalog,
-            queue=queue,
-            now=now,
-            recheck=self._limits.recheck,
-        )
         self.round = SyncRound()
 
     async def run(self) -> SyncRound:
@@ -138,7 +131,9 @@ class Sync:
 
     async def plan(self) -> None:
         """Queue projects that changed upstream, or because of new rules."""
-        await self._planner.run()
+        await apply_changed_rules(self._catalog, self._scope, self._now())
+        projects = mirrored_projects(self._unfiltered, self._scope, self._is_own)
+        await queue_changes(self._catalog, projects, now=self._now(), recheck=self._limits.recheck)
         self.round.planned = self._queue.counts()["due"]
 
     # Working
