@@ -216,7 +216,7 @@ def test_savings_count_downloads(tmp_path: Path) -> None:
 def test_a_node_starts_without_the_libraries_of_the_web_page() -> None:
     code = "import sys, dpip.compose; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert "dpip.features.web.site" in loaded
+    assert "dpip.features.web.service" in loaded
     assert "jinja2" not in loaded
 
 

@@ -1,1 +1,1 @@
-"""The web page of a node. Only `site.py` is imported before the first visit."""
+"""The web page of a node. Only `service.py` is imported before the first visit."""

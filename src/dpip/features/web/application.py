@@ -20,16 +20,15 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import base_path, header
 from dpip.base.http.urls import without_urls
 from dpip.features.web.display import FILTERS
-from dpip.features.web.views import Views
-from dpip.features.web.visitors import SignInRequired
+from dpip.features.web.visitors import SignInRequired, identify
 from dpip.simple.repository import FileNotFound, status_of
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-    from dpip.features.web.site import WebSite
-    from dpip.features.web.views import View
+    from dpip.features.web.views import View, Views
     from dpip.features.web.visitors import Visitor
+    from dpip.node.core import NodeCore
 
 POLICY = (
     "default-src 'none'; script-src '{script}'; style-src '{style}'; img-src 'self';"
@@ -48,9 +47,9 @@ STATIC = {"app.js": "text/javascript", "icon.svg": "image/svg+xml"}
 class WebPages:
     """Answers the requests of browsers."""
 
-    def __init__(self, site: WebSite) -> None:
-        self._site = site
-        self._views = Views(site)
+    def __init__(self, core: NodeCore, views: Views) -> None:
+        self._core = core
+        self._views = views
         folder = files(__package__) / "static"
         self._static = {name: (folder / name).read_bytes() for name in STATIC}
         style = (folder / "app.css").read_text("utf-8")
@@ -68,7 +67,7 @@ class WebPages:
         self._headers = {"content-security-policy": policy, **PROTECTION}
         self._templates.filters.update(FILTERS, without_urls=without_urls)
         self._templates.globals.update(
-            settings=site.settings,
+            settings=core.settings,
             dpip_version=__version__,
             script_hash=script_hash,
             style=style,
@@ -81,7 +80,7 @@ class WebPages:
 
     async def answer(self, request: Request) -> Response:
         """Answer one request. What is the visitor's own mistake gets a page, too."""
-        visitor = self._site.identify(request)
+        visitor = identify(self._core, request)
         status, headers = 200, NO_STORE
         path = [part for part in request["path"].split("/") if part]
         match path:
@@ -136,7 +135,7 @@ class WebPages:
 
     def _own_url(self, request: Request) -> str:
         """Return the URL for the visitor's tools. Access control has checked the host."""
-        settings, host = self._site.settings, header(request, b"host")
+        settings, host = self._core.settings, header(request, b"host")
         is_secure = "https" in {request.get("scheme"), header(request, b"x-forwarded-proto")}
         requested = f"{'https' if is_secure else 'http'}://{host}" if host else settings.url
         return (settings.public_url or requested).rstrip("/")

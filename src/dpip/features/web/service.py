@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.handlers.requests import GET
-from dpip.features.web.site import WebSite
-from dpip.features.web.visitors import identify
 from dpip.node.access.policy import Access, Route
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
@@ -34,19 +31,8 @@ class WebService(Service):
     def __init__(
         self, core: NodeCore, guard: GuardService, peers: PeersService, team: TeamService
     ) -> None:
-        self.site = WebSite(
-            core.settings,
-            core.stored,
-            core.index,
-            core.readiness,
-            guard,
-            traffic=core.traffic,
-            peers=peers,
-            identify=partial(identify, core.access, core.owner),
-            maintenance=core.maintenance,
-            team=team,
-            defaults=core.defaults,
-        )
+        self._core = core
+        self._features = guard, peers, team
         self.routes = [
             Route(f"/{path}{AND_BELOW}", GET, Access.OWN_LOGIN, lambda _: self.answer)
             for path in WEB_PATHS
@@ -57,8 +43,9 @@ class WebService(Service):
         """Answer one request."""
         if self._pages is None:
             from dpip.features.web.application import WebPages  # noqa: PLC0415
+            from dpip.features.web.views import Views  # noqa: PLC0415
 
-            self._pages = WebPages(self.site)
+            self._pages = WebPages(self._core, Views(self._core, *self._features))
         return await self._pages.answer(request)
 
     async def aclose(self) -> None:

@@ -23,7 +23,6 @@ from dpip.features.team.overview import about_members
 from dpip.features.team.status import rules_age
 from dpip.features.web.releases import ReleaseReader
 from dpip.features.web.visitors import may_describe
-from dpip.home import Home
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.routing import project_of, uploads_of
@@ -33,8 +32,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from dpip.base.http.public_hosts import PublicHosts
-    from dpip.features.web.site import WebSite
+    from dpip.features.guard.service import GuardService
+    from dpip.features.peers.service import PeersService
+    from dpip.features.team.service import TeamService
     from dpip.features.web.visitors import Visitor
+    from dpip.node.core import NodeCore
     from dpip.simple.model import File
 
 T = TypeVar("T")
@@ -56,10 +58,15 @@ COUNT_PAUSE = 50
 class Views:
     """Collects the values of the pages."""
 
-    def __init__(self, site: WebSite) -> None:
-        self._site = site
-        self._catalog = site.stored.catalog
-        self._releases = ReleaseReader(site.stored, partial(may_describe, site.index))
+    def __init__(
+        self, core: NodeCore, guard: GuardService, peers: PeersService, team: TeamService
+    ) -> None:
+        self._core = core
+        self._guard = guard
+        self._peers = peers
+        self._team = team
+        self._catalog = core.stored.catalog
+        self._releases = ReleaseReader(core.stored, partial(may_describe, core.index))
         self._thread = ThreadPoolExecutor(1, "web")
         self._coverage: tuple[float, queue.Coverage] | None = None
 
@@ -73,36 +80,36 @@ class Views:
 
     async def overview(self, visitor: Visitor, url: str) -> View:
         """Show health and how to use the node; to readers also its activity."""
-        site = self._site
-        health = await site.readiness.describe(detailed=visitor.is_owner)
+        core = self._core
+        health = await core.readiness.describe(detailed=visitor.is_owner)
         problems = health.get("problems", [])
         values = {"problems": problems, **_address(url)}
-        values["uv_files"] = await self.run(_uv_files, url, site.defaults.public_hosts)
+        values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)
         values["first_uv"] = FIRST_UV_TEXT
         if visitor.is_reader:
             alarms, members = [], []
-            team = site.team.membership.describe() if site.team.membership else None
+            team = self._team.membership.describe() if self._team.membership else None
             # The page must also open on a damaged home: it says what is wrong.
             with suppress(DpipError):
-                alarms = await self.run(site.guard.watch.alarms)
+                alarms = await self.run(self._guard.watch.alarms)
             with suppress(DpipError):
-                members = await site.team.listed_members()
+                members = await self._team.listed_members()
             values |= {
                 "alarms": alarms,
                 "team": team and {**team, "rules": rules_age(team)},
                 "members": sum(member.is_invited for member in members),
                 "about_members": about_members(members),
-                "month": site.traffic.this_month(time.time()),
-                "savings": site.traffic.summary(time.time()),
+                "month": core.traffic.this_month(time.time()),
+                "savings": core.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
-                "store": await self.run(site.maintenance.use),
-                "peers": site.peers.report(),
+                "store": await self.run(core.maintenance.use),
+                "peers": self._peers.report(),
             }
         return "overview", values
 
     async def uv_file(self, url: str, name: str) -> bytes:
         """Return one of the two files with which uv uses this node, for image builds."""
-        if not (found := await self.run(_uv_files, url, self._site.defaults.public_hosts)):
+        if not (found := await self.run(_uv_files, url, self._core.defaults.public_hosts)):
             raise FileNotFound("this node has no pip, so it does not know the public index")
         return f"{found[name]}\n".encode()
 
@@ -110,13 +117,13 @@ class Views:
         """Show the projects whose names begin with a text, from the name `start` on."""
         text = text[:MAX_QUERY].strip()
         found = self._projects(visitor, normalize(text), start)
-        results = await self.run(list, islice(found, PAGE_SIZE + 1))
+        results = await self.run(lambda: list(islice(found, PAGE_SIZE + 1)))
         following = results.pop()[0] if len(results) > PAGE_SIZE else ""
         return "search", {"query": text, "results": results, "following": following}
 
     def _projects(self, visitor: Visitor, prefix: str, start: str) -> Iterator[tuple[str, str]]:
         """Yield name and source of the visible projects with a prefix, in order. Blocks."""
-        routes = self._site.index.routes()
+        routes = self._core.index.routes()
         # A mirror has too many names to look for a text inside each of them.
         while rows := self._catalog.read(_NAMES, max(prefix, start), prefix + "~"):
             for name, source in rows:
@@ -137,7 +144,7 @@ class Views:
                 f"this node does not have {name} {version}"[:200].strip(),
                 hint="a project appears here after its first install through the node",
             )
-        notices = await self.run(self._site.guard.guard.notices, name)
+        notices = await self.run(self._guard.guard.notices, name)
         needs = [need.name for need in release.needs]
         return "project", {
             "release": release,
@@ -153,9 +160,9 @@ class Views:
     async def network(self, visitor: Visitor) -> View:
         """Show upstream and the peers, those first that have sent most."""
         visitor.require_reader()
-        upstream = self._site.index.upstream
+        upstream = self._core.index.upstream
         return "network", {
-            "peers": sorted(self._site.peers.report(), key=lambda peer: -peer.size),
+            "peers": sorted(self._peers.report(), key=lambda peer: -peer.size),
             "upstream": upstream.url if visitor.is_owner else "",
             "upstream_fails": upstream.health.failure is not None,
         }
@@ -163,7 +170,7 @@ class Views:
     async def team(self, visitor: Visitor) -> View:
         """Show the members of this node, the team that it has joined, and all rules."""
         visitor.require_reader()
-        team = await self._site.team.overview()
+        team = await self._team.overview()
         age = rules_age(team.member_of) if team.member_of else ""
         return "team", {"team": team, "rules_age": age, "most": MAX_ROWS}
 
@@ -173,7 +180,7 @@ class Views:
         return "mirror", await self.run(self._mirror)
 
     def _mirror(self) -> dict[str, Any]:
-        if not Home(self._site.settings.home).mirror_config.exists():
+        if not self._core.stored.home.mirror_config.exists():
             return {"coverage": None}
         began = time.monotonic()
         if self._coverage is None or self._coverage[0] < began:
@@ -184,15 +191,15 @@ class Views:
 
     def _uploads(self, name: str) -> list[tuple[File, str]]:
         """Return the files that stand beside upstream's, each with its uploader, if known."""
-        if not self._site.index.routes().extends(name):
+        if not self._core.index.routes().extends(name):
             return []
         page = self._catalog.project(uploads_of(name))
-        uploaders = PrivatePackages(self._site.stored.state).uploaders()
+        uploaders = PrivatePackages(self._core.stored.state).uploaders()
         return [(file, uploaders.get(file.filename, "")) for file in (page.files if page else ())]
 
     def _visible(self, visitor: Visitor, names: Iterable[str]) -> list[str]:
         """Return those of the names that have a page which the visitor may see."""
-        routes = self._site.index.routes()
+        routes = self._core.index.routes()
         stored = (
             page for page in map(self._catalog.page_record, names) if page and not page.absent
         )

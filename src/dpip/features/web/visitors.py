@@ -13,9 +13,8 @@ from dpip.simple.routing import DEFAULT_SOURCE
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-    from dpip.client.ipc.owner import Owner
     from dpip.features.guard.rules import NoticeKind
-    from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.core import NodeCore
     from dpip.node.index import Index
     from dpip.simple.routing import Routes
 
@@ -59,10 +58,11 @@ class Visitor:
             raise SignInRequired("sign in to see this page")
 
 
-def identify(access: PackageAccess, owner: Owner, request: Request) -> Visitor:
+def identify(core: NodeCore, request: Request) -> Visitor:
     """Return the permissions of a request."""
-    is_reader = access.readers.is_allowed(request)
-    return Visitor(is_reader, is_reader and is_owner(owner, request), access.is_admitted(request))
+    is_reader = core.access.readers.is_allowed(request)
+    is_admitted = core.access.is_admitted(request)
+    return Visitor(is_reader, is_reader and is_owner(core.owner, request), is_admitted)
 
 
 def may_describe(index: Index, source: str, key: str) -> bool:
