@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 from unittest.mock import Mock
 
@@ -20,7 +21,7 @@ from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.compose import CompleteNode
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.features.peers.configuration import peer_config
+from dpip.features.peers.configuration import is_secret_url
 from dpip.features.peers.news.publisher import NewsPublisher
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient, TeamError
@@ -137,14 +138,13 @@ async def test_a_member_is_not_told_the_url_of_a_route_that_fails(office: Office
 async def test_no_news_has_the_token_of_upstream(office: Office) -> None:
     def news(**changes: Any) -> str:
         node, unused = callers.node, Mock()
-        settings, heads = node.settings._replace(**changes), node.features.published.heads
-        config = peer_config(settings, node.index, node.stored.state, heads)
+        settings = node.settings._replace(**changes)
         publisher = NewsPublisher(
             node.stored.catalog,
             unused,
             unused,
             cache,
-            is_secret=config.is_secret_url,
+            is_secret=partial(is_secret_url, settings, node.index),
             is_private=node.index.is_private,
         )
         return repr(publisher.news("demo"))

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 from tests.features.guard.records import record
+from tests.features.peers.own_index import PrivateNames
 
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration
@@ -123,7 +124,7 @@ def test_verdicts_cannot_be_forged() -> None:
     moved = news.sign(replace(block, subject=Subject("b")), key)
     for forged in (news.sign(block, other), changed, moved, {}, {"ruling": 1}):
         assert news.verify(rid, forged) is None
-    trust = Trust(frozenset({trusted.id}))
+    trust = Trust(frozenset({trusted.id}), PrivateNames())
     assert trust.judge(rid, stranger) is Verdict.CLAIM
     assert trust.judge(news.rid_of(replace(block, issuer=str(stranger))), trusted) is Verdict.IGNORE
     assert not trust.hidden_from(stranger)(str(rid))
@@ -141,7 +142,7 @@ def older_ruling(action: Action, issuer: str, *, private: bool) -> Ruling:
 def test_only_the_public_verdicts_of_older_nodes_count(action: Action) -> None:
     key = PrivateKey.generate()
     issuer = key.node_rid("security")
-    trust = Trust(frozenset({issuer.id}))
+    trust = Trust(frozenset({issuer.id}), PrivateNames())
     public, private = (
         RID.from_string(f"orn:pypi.verdict:{issuer.id}/{audience}/{Subject('a').key}")
         for audience in ("public", "private")

@@ -23,7 +23,7 @@ from dpip.features.peers.news.importer import NewsImporter
 from dpip.features.peers.news.index_heads import IndexHeads
 from dpip.features.peers.news.publisher import NewsPublisher
 from dpip.features.peers.news.rids import KINDS, IpnsName
-from dpip.features.peers.news.trust import Trust, TrustPolicy
+from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.catalog import Catalog
 from koinode import Cache, KnowledgeObject, KnowledgeSource
@@ -80,7 +80,7 @@ class Mirrors(Ring):
         cache = Cache(home / "rid_cache")
         ledger = PeerDatabase(home / "ledger.sqlite3")
         catalog = Catalog(home / "cache.db")
-        trust = Trust.from_settings([] if number == SOURCE else self.trusted, PrivateNames())
+        trust = Trust(key_hashes([] if number == SOURCE else self.trusted), PrivateNames())
         pages = self._pages(number, catalog)
         adopter = NewsImporter(
             catalog=catalog, database=ledger, cache=cache, pages=pages, trust=trust

@@ -12,7 +12,7 @@ from dpip.features.peers.news.handlers import NewsHandlers
 from dpip.features.peers.news.index_heads import IndexHeads
 from dpip.features.peers.news.records import FileClaim, claim_of, file_contents, project_contents
 from dpip.features.peers.news.rids import KINDS, PrivateRelease, PypiFile, PypiProject
-from dpip.features.peers.news.trust import Trust, TrustPolicy
+from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
 from dpip.simple.model import File, Project
 from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, NodeInterface
 from koinode.processor.default_handlers import coordinator_handlers
@@ -46,8 +46,8 @@ class Pair(Ring):
 
     def _make(self, number: int) -> NodeInterface:
         mine = number == HOST
-        trust = Trust.from_settings(
-            [] if mine else [self.host],
+        trust = Trust(
+            key_hashes([] if mine else [self.host]),
             PrivateNames("secret") if mine else PrivateNames(),
         )
         heads = IndexHeads(MemoryRecords(), lambda: (), lambda: 0)

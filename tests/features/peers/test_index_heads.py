@@ -17,7 +17,7 @@ from dpip.features.peers.news.handlers import NewsHandlers
 from dpip.features.peers.news.index_heads import IndexHeads, head_contents, read_head
 from dpip.features.peers.news.records import BadClaim
 from dpip.features.peers.news.rids import IpnsName
-from dpip.features.peers.news.trust import Trust, TrustPolicy
+from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import IpfsError, NotFound
 from dpip.ipfs.ipns.keys import PrivateKey, parse_name
@@ -56,7 +56,7 @@ class Mirrors(Ring):
         super().__init__(count, directory, rid_types=[IpnsName])
 
     def _make(self, number: int) -> NodeInterface:
-        trust = Trust(index=PrivateNames(), is_followed=self.heads[number].is_followed)
+        trust = Trust(frozenset(), PrivateNames(), is_followed=self.heads[number].is_followed)
         listener = NewsHandlers(
             trust, self.heads[number], on_news=lambda *_: None, on_hint=lambda *_: None
         )
@@ -157,9 +157,7 @@ def test_disconnected_node_catches_up(tmp_path: Path) -> None:
 
 def test_unknown_heads_are_only_accepted_from_trusted_nodes() -> None:
     friend, stranger = KoiNetNode("f", "a" * 64), KoiNetNode("s", "b" * 64)
-    trust = Trust.from_settings(
-        [str(friend)], PrivateNames(), is_followed=lambda name: name == NAME
-    )
+    trust = Trust(key_hashes([str(friend)]), PrivateNames(), is_followed=lambda name: name == NAME)
     other = IpnsName(OTHER.name.encode("k"))
     assert trust.judge(RID, stranger).name == "CLAIM"
     assert trust.judge(RID, None).name == "CLAIM"

@@ -14,6 +14,6 @@ if TYPE_CHECKING:
 def test_nodes_are_found_with_their_keys(tmp_path: Path) -> None:
     with Ring(4, tmp_path) as ring:
         friend = ring[2].identity.rid
-        graph = PeerGraph(lambda: ring[1], is_trusted=lambda node: node == friend)
+        graph = PeerGraph(lambda: ring[1], trusted={friend.id})
         assert sorted(graph.ordered_peers(None)) == ["http://node0", "http://node2", "http://node3"]
-        assert [one.key for one in graph.locations() if one.is_trusted] == [friend.id]
+        assert [one.rid for one in graph.locations() if one.is_trusted] == [str(friend)]

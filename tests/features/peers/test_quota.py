@@ -10,7 +10,7 @@ from tests.features.peers.own_index import PrivateNames
 
 from dpip.features.peers.news import quota
 from dpip.features.peers.news.quota import MAX_OBJECT, ROW_OVERHEAD, UnlistedNodeQuota
-from dpip.features.peers.news.trust import Trust, TrustPolicy
+from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
 from koinode import RID, Bundle, Cache, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
 from koinode.processor.policy import Facts
 from koinode.rid import KoiNetEdge
@@ -28,7 +28,7 @@ class Home:
         monkeypatch.setattr(quota, "MAX_TOTAL", room * 1000)
         self.cache = Cache(store=Store(":memory:"))
         self.now = 0.0
-        trust = Trust.from_settings([str(FRIEND)], PrivateNames())
+        trust = Trust(key_hashes([str(FRIEND)]), PrivateNames())
         self.policy = TrustPolicy(trust, UnlistedNodeQuota(self.cache.store, lambda: self.now))
 
     def hears(

@@ -53,7 +53,7 @@ def test_a_few_addresses_cannot_keep_others_out() -> None:
 
 def test_strangers_cannot_keep_a_trusted_node_out() -> None:
     def check(table: PeerTable) -> None:
-        office = PeerLocation("http://office", "office", "key", is_trusted=True)
+        office = PeerLocation("http://office", "office", is_trusted=True)
         table.update([*(PeerLocation("http://office", str(rid)) for rid in range(400)), office])
         assert office in table.known
 
@@ -63,7 +63,7 @@ def test_strangers_cannot_keep_a_trusted_node_out() -> None:
 def test_a_node_has_one_line_that_hides_no_address() -> None:
     def check(table: PeerTable) -> None:
         add(table, PeerLocation.at("10.0.0.1", 4749), "1").files = 2
-        add(table, PeerLocation("http://office", "office", "key"), "1").files = 1
+        add(table, PeerLocation("http://office", "office"), "1").files = 1
         [line] = table.report()
         assert (line.url, line.rid, line.files) == ("http://office", "office", 3)
         assert line.other_urls == ["http://10.0.0.1:4749"]

@@ -12,7 +12,7 @@ from tests.timeouts import patient
 from dpip.compose import build
 from dpip.features.peers.news.records import ProjectClaim, is_newer
 from dpip.features.peers.news.rids import PypiFile, PypiProject
-from dpip.features.peers.news.trust import Trust, TrustPolicy, Verdict
+from dpip.features.peers.news.trust import Trust, TrustPolicy, Verdict, key_hashes
 from dpip.settings import Settings
 from dpip.store.catalog.records import PageRecord
 from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
@@ -22,7 +22,7 @@ from koinode.processor.policy import Facts
 FRIEND, STRANGER = KoiNetNode("friend", "a" * 64), KoiNetNode("stranger", "b" * 64)
 UUID = KoiNetNode("friend", "a0b1")
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
-TRUST = Trust.from_settings([str(FRIEND), UUID.id], PrivateNames("secret"))
+TRUST = Trust(key_hashes([str(FRIEND), UUID.id]), PrivateNames("secret"))
 DEMO, SECRET = PypiProject("demo"), PypiProject("secret")
 
 
@@ -110,7 +110,7 @@ def test_no_news_of_what_needed_a_login(tmp_path: Path) -> None:
         async with contextlib.aclosing(
             build(Settings(home=tmp_path, offline=True, timeouts=patient()))
         ) as node:
-            trust = node.features.peers.koi_node._config.trust
+            trust = node.features.peers.koi_node.trust
             hidden = trust.hidden_from(STRANGER)
             assert not hidden(str(DEMO))
             node.index.upstream.sharing.note_login()

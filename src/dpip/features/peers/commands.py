@@ -18,7 +18,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.client.ipc.process import read_record
-from dpip.features.peers.news.trust import key_hash
+from dpip.features.peers.news.trust import key_hash, key_hashes
 from dpip.features.peers.peer import PeerStatus
 from dpip.features.peers.status import KoiState, NoNetworkState
 from dpip.home import Home, check_format
@@ -120,8 +120,7 @@ def _peers(config: Settings, inspection: KoiState) -> list[dict[str, Any]]:
     no_news = dict.fromkeys(("rid", "type", "tells_us", "we_tell")) | {"waiting": 0}
     rows += sorted((one | no_news for one in listed if not one["rid"]), key=lambda row: row["url"])
     for row in rows:
-        key = key_hash(row["rid"] or "")
-        row["trusted"] = key in map(key_hash, config.trusted_nodes)
+        row["trusted"] = key_hash(row["rid"] or "") in key_hashes(config.trusted_nodes)
     return rows
 
 

@@ -1,4 +1,4 @@
-"""The peer configuration of a node, from its settings and routing table."""
+"""What a node's settings and routing table mean for its peers."""
 
 from __future__ import annotations
 
@@ -7,10 +7,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import may_hold_token
-from dpip.features.peers.koi_node import PeerConfig
-from dpip.features.peers.news.trust import BlockedNodes, Trust, key_hash
+from dpip.features.peers.news.trust import key_hash
 from dpip.features.peers.operations import contact_url
-from dpip.home import Home
 from dpip.ipfs.archive import is_sha256
 from dpip.simple.routing import DEFAULT_SOURCE
 from koinode import KoiError, KoiNetNode
@@ -20,47 +18,22 @@ from koinode.network.contact import Contact
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from dpip.features.peers.news.index_heads import IndexHeads
     from dpip.node.index import Index
     from dpip.settings import Settings
-    from dpip.store.state import State
 
 
-def peer_config(settings: Settings, index: Index, state: State, heads: IndexHeads) -> PeerConfig:
-    """Return the peer configuration. Projects with other sources are not shared with peers.
-
-    Raises UsageError for an invalid setting.
-    """
-    check_settings(settings)
-    blocked = BlockedNodes(state)
-    table = index.routes().patterns()
-    excluded = {f"{name} {source}" for name, source in table.items()}
+def withheld_routes(index: Index) -> frozenset[str]:
+    """Return the rows of the routing table, as text, that keep names out of the network."""
+    rows = {f"{name} {source}" for name, source in index.routes().patterns().items()}
     if index.is_restricted():
-        excluded.add(f"* {DEFAULT_SOURCE} for readers")
+        rows.add(f"* {DEFAULT_SOURCE} for readers")
+    return frozenset(rows)
 
-    def is_secret_url(url: str, origin: str) -> bool:
-        # With `share_upstream on`, the owner has said that upstream is for everybody.
-        return not settings.share_upstream and may_hold_token(url, origin or index.upstream.url)
 
-    return PeerConfig(
-        home=Home(settings.home).koi,
-        name=settings.name,
-        trust=Trust.from_settings(
-            settings.trusted_nodes,
-            index,
-            is_followed=heads.is_followed,
-            blocked=blocked,
-        ),
-        heads=heads,
-        blocked=blocked,
-        always_publish=bool(settings.first_contact) or Home(settings.home).mirror_config.exists(),
-        url=settings.public_url,
-        contacts=settings.first_contact,
-        networks=settings.peer_networks,
-        unsigned=settings.allow_unsigned,
-        excluded_routes=frozenset(excluded),
-        is_secret_url=is_secret_url,
-    )
+def is_secret_url(settings: Settings, index: Index, url: str, origin: str) -> bool:
+    """Return whether the URL of a file, from a page of the index `origin`, may not be in news."""
+    # With `share_upstream on`, the owner has said that upstream is for everybody.
+    return not settings.share_upstream and may_hold_token(url, origin or index.upstream.url)
 
 
 def check_settings(settings: Settings) -> None:

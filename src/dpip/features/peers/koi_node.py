@@ -5,19 +5,29 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
 from dpip.base.system.files import make_private
+from dpip.features.peers.configuration import is_secret_url, withheld_routes
+from dpip.features.peers.news.database import PeerDatabase
 from dpip.features.peers.news.handlers import NewsHandlers
 from dpip.features.peers.news.importer import NewsImporter
 from dpip.features.peers.news.publisher import IDLE_INTERVAL, NewsPublisher
 from dpip.features.peers.news.quota import UnlistedNodeQuota
 from dpip.features.peers.news.rids import KINDS, IpnsName, PrivateRelease, PypiVerdict
-from dpip.features.peers.news.trust import TrustPolicy, TrustTerms, load_terms, save_terms
+from dpip.features.peers.news.trust import (
+    BlockedNodes,
+    Trust,
+    TrustPolicy,
+    TrustTerms,
+    key_hashes,
+    load_terms,
+    save_terms,
+)
 from dpip.features.peers.operations import PeerCommands, contact_url
 from dpip.features.peers.recovery import recover_identity, recover_news, recover_state
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
@@ -29,18 +39,13 @@ from koinode.protocol.node import NodeProfile, NodeProvides, NodeType
 from koinode.server import App
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-    from pathlib import Path
+    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 
     from starlette.requests import Request
     from starlette.types import Receive, Scope, Send
 
-    from dpip.base.timeouts import Timeouts
-    from dpip.cache.pages.cache import PageCache
-    from dpip.features.peers.news.database import PeerDatabase
     from dpip.features.peers.news.index_heads import IndexHeads
-    from dpip.features.peers.news.trust import BlockedNodes, Trust
-    from dpip.store.catalog.catalog import Catalog
+    from dpip.node.core import NodeCore
     from koinode import KnowledgeHandler
     from koinode.signing import PrivateKey
 
@@ -63,31 +68,6 @@ class PeersUnusable(DpipError):
 
     slug = "peers-unusable"
     default_hint = "move a damaged koi.sqlite3 away: peers send their news again"
-
-
-@dataclass(frozen=True, slots=True)
-class PeerConfig:
-    """Configuration of a node's part in the network. `home` contains its KOI state and key.
-
-    `always_publish` creates news even without peers, for later subscribers. `url` is the public
-    base URL, empty for the address on which the node listens. `networks` are private networks in
-    which peers may be called. `unsigned` accepts peers of KOI-net 1.0. `heads` are those of
-    published and subscribed indexes. `excluded_routes` are rows of the routing table that keep
-    names out of the network. For `is_secret_url` see `NewsPublisher`.
-    """
-
-    home: Path
-    name: str
-    trust: Trust
-    heads: IndexHeads
-    blocked: BlockedNodes
-    is_secret_url: Callable[[str, str], bool]
-    always_publish: bool = False
-    url: str = ""
-    contacts: Sequence[str] = ()
-    networks: Sequence[str] = ()
-    unsigned: bool = False
-    excluded_routes: frozenset[str] = frozenset()
 
 
 class KoiConnection:
@@ -118,30 +98,36 @@ class KoiNode:
     """The KOI-net node: its answers to other nodes, and background tasks.
 
     Private news is stored like any other, and `Trust.is_hidden` keeps it from every answer and
-    delivery. Only a request for which `has_token` is true goes to an app that hides nothing.
+    delivery. Only a request with a valid token goes to an app that hides nothing.
     Nothing is remembered about who had a token, so one that is revoked or expired ends at once.
+
+    `heads` are those of published and subscribed indexes, and `verdicts` handles news of blocks.
     """
 
     def __init__(
         self,
-        config: PeerConfig,
-        database: PeerDatabase,
+        core: NodeCore,
         connection: KoiConnection,
-        *,
-        catalog: Catalog,
-        pages: PageCache,
+        heads: IndexHeads,
         verdicts: KnowledgeHandler,
-        has_token: Callable[[Request], bool],
-        timeouts: Timeouts,
     ) -> None:
-        self._has_token = has_token
-        self._timeouts = timeouts
+        self._core = core
+        self._settings = settings = core.settings
+        self._heads = heads
         self._verdicts = verdicts
-        self._config = config
+        self._blocked = BlockedNodes(core.stored.state)
+        self.trust = Trust(
+            key_hashes(settings.trusted_nodes), core.index, heads.is_followed, self._blocked
+        )
+        self._terms = TrustTerms(self.trust.nodes, withheld_routes(core.index))
+        home = core.stored.home
+        self._folder = home.koi
+        """It has the state and the key of the KOI node."""
+        self._expects_peers = bool(settings.first_contact) or home.mirror_config.exists()
+        """Whether news is created even without peers, for later subscribers."""
         self._contacted, self._joined = asyncio.Event(), asyncio.Event()
-        self._database = database
-        self._catalog = catalog
-        self._pages = pages
+        self._database = PeerDatabase(home.peer_database)
+        self._catalog = core.stored.catalog
         self._app: App | None = None
         self._app_for_readers: App | None = None
         self._connection = connection
@@ -181,7 +167,8 @@ class KoiNode:
 
     async def answer(self, request: Request) -> Response:
         """Answer a request below `/koi-net`. Raises NodeStarting."""
-        application = self._app_for_readers if self._has_token(request) else self._app
+        has_token = self._core.access.readers.has_valid_token(request)
+        application = self._app_for_readers if has_token else self._app
         if application is None:
             raise NodeStarting("the node is starting")
         self._contacted.set()
@@ -226,7 +213,7 @@ class KoiNode:
 
     async def commands(self) -> PeerCommands:
         """Return the owner's commands once the node has joined. Raises NodeStarting."""
-        return PeerCommands(await self._started(), self._config.blocked, self._timeouts)
+        return PeerCommands(await self._started(), self._blocked, self._settings.timeouts)
 
     async def key(self) -> PrivateKey:
         """Return the key of the node once it has joined. Raises NodeStarting."""
@@ -234,7 +221,7 @@ class KoiNode:
 
     async def _started(self) -> NodeInterface:
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._joined.wait(), self._timeouts.koi_start)
+            await asyncio.wait_for(self._joined.wait(), self._settings.timeouts.koi_start)
         if self.node is None or not self._joined.is_set():
             raise NodeStarting("the node is not in the network", hint="see `dpip status`")
         return self.node
@@ -245,12 +232,12 @@ class KoiNode:
 
     def _should_publish(self) -> bool:
         """Return whether news must be created, because there are or will be peers."""
-        return self._config.always_publish or self.known_nodes > 0
+        return self._expects_peers or self.known_nodes > 0
 
     async def _publish_heads(self, node: NodeInterface) -> None:
         """Publish new heads that other processes published or found, for ever."""
         while True:
-            if news := await asyncio.to_thread(self._config.heads.new_heads, node.cache):
+            if news := await asyncio.to_thread(self._heads.new_heads, node.cache):
                 node.processor.accept(news)
             await asyncio.sleep(HEAD_INTERVAL if self._should_publish() else 2 * IDLE_INTERVAL)
 
@@ -260,16 +247,16 @@ class KoiNode:
         """Start the KOI node; close everything again if that fails."""
         with contextlib.suppress(OSError):
             # It holds the node's key, and the home may be open to other users.
-            self._config.home.mkdir(parents=True, exist_ok=True)
-            make_private(self._config.home)
-        recover_state(self._config.home)
-        cache = Cache(self._config.home)
+            self._folder.mkdir(parents=True, exist_ok=True)
+            make_private(self._folder)
+        recover_state(self._folder)
+        cache = Cache(self._folder)
         importer = NewsImporter(
             catalog=self._catalog,
             database=self._database,
             cache=cache,
-            pages=self._pages,
-            trust=self._config.trust,
+            pages=self._core.pages.upstream,
+            trust=self.trust,
             loop=loop,
         )
         with contextlib.ExitStack() as undo:
@@ -281,7 +268,7 @@ class KoiNode:
             self._apply_terms(node)
             node.start()
             undo.pop_all()
-        for contact in self._config.contacts[1:]:
+        for contact in self._settings.first_contact[1:]:
             introduction = introduce(
                 Contact.parse(contact_url(contact)), node.network.caller, node.network.runner
             )
@@ -291,42 +278,38 @@ class KoiNode:
             self._database,
             node.processor,
             cache,
-            is_secret=self._config.is_secret_url,
-            is_private=self._config.trust.index.is_private,
+            is_secret=partial(is_secret_url, self._settings, self._core.index),
+            is_private=self._core.index.is_private,
         )
         return node, importer, publisher
 
     def _build(self, url: str, importer: NewsImporter, cache: Cache) -> NodeInterface:
-        config = self._config
-        recover_identity(config.home, cache)
+        settings, trust = self._settings, self.trust
+        recover_identity(self._folder, cache)
         handlers = NewsHandlers(
-            config.trust, config.heads, on_news=importer.add_news, on_hint=importer.recheck
+            trust, self._heads, on_news=importer.add_news, on_hint=importer.recheck
         )
         node = NodeInterface(
-            name=config.name,
-            profile=node_profile((config.url or url).rstrip("/") + PREFIX),
-            identity_file_path=config.home / "identity.json",
+            name=settings.name,
+            profile=node_profile((settings.public_url or url).rstrip("/") + PREFIX),
+            identity_file_path=self._folder / "identity.json",
             cache=cache,
             use_kobj_processor_thread=True,
-            first_contact=contact_url(config.contacts[0]) if config.contacts else None,
+            first_contact=next(map(contact_url, settings.first_contact), None),
             handlers=[*coordinator_handlers, *handlers.handlers, self._verdicts],
             rid_types_of_interest=(KoiNetNode, KoiNetEdge, *KINDS),
-            policy=TrustPolicy(config.trust, UnlistedNodeQuota(cache.store)),
-            allowed_networks=tuple(config.networks),
-            allow_unsigned=config.unsigned,
+            policy=TrustPolicy(trust, UnlistedNodeQuota(cache.store)),
+            allowed_networks=tuple(settings.peer_networks),
+            allow_unsigned=settings.allow_unsigned,
         )
-        node.inbox.is_stranger = lambda sender: not config.trust.trusts(sender)
+        node.inbox.is_stranger = lambda sender: not trust.trusts(sender)
         node.network.undated = frozenset({IpnsName, PypiVerdict})
-        node.network.response_handler.audience = config.trust
+        node.network.response_handler.audience = trust
         return node
 
     def _apply_terms(self, node: NodeInterface) -> None:
         """Exchange all news again if this node trusts, or shows, more than in its last run."""
-        config = self._config
-        terms, before = (
-            TrustTerms(config.trust.nodes, config.excluded_routes),
-            load_terms(self._database),
-        )
+        terms, before = self._terms, load_terms(self._database)
         if terms.widens(before):
             node.network.cursors.clear()
         journal = node.network.response_handler.journal

@@ -34,14 +34,12 @@ class PeerFailed(DpipError):
 class PeerLocation:
     """Where another node may be.
 
-    With a `rid`, `url` is the base URL of a node of the KOI network, and `key` the hash of its key,
-    if it signs. Without, `url` is an IP address and a port. `is_trusted` is true for a node that
-    the settings list by its key.
+    With a `rid`, `url` is the base URL of a node of the KOI network. Without, it is an IP address
+    and a port. `is_trusted` is true for a node that the settings list by its key.
     """
 
     url: str
     rid: str = ""
-    key: str = ""
     is_trusted: bool = False
     host: str = field(init=False)
 

@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, Any
 from prometheus_client.core import GaugeMetricFamily
 
 from dpip.features.peers.access import PeerAccess
-from dpip.features.peers.configuration import peer_config
+from dpip.features.peers.configuration import check_settings
 from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiNode
 from dpip.features.peers.network import PeerNetwork
-from dpip.features.peers.news.database import PeerDatabase
-from dpip.features.peers.news.trust import Trust
+from dpip.features.peers.news.trust import key_hashes
 from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.peers.transfer.exchange import PeerExchange
@@ -48,7 +47,7 @@ def peer_graph(settings: Settings, koi: KoiConnection) -> PeerGraph:
     return PeerGraph(
         koi.get_node,
         settings.peer_networks,
-        is_trusted=Trust.from_settings(settings.trusted_nodes).trusts,
+        trusted=key_hashes(settings.trusted_nodes),
         contact_timeout=settings.timeouts.first_contact if settings.first_contact else 0,
     )
 
@@ -73,7 +72,8 @@ class PeersService(Service, Explainer):
     ) -> None:
         settings, stored = core.settings, core.stored
         self._core = core
-        self._config = peer_config(settings, core.index, stored.state, heads)
+        check_settings(settings)
+        self.koi_node = KoiNode(core, koi, heads, verdicts)
         # The settings may have changed since the last run. A full disk must not stop the node.
         self._forget_untrusted().exception()
         self.network = PeerNetwork(graph, settings.timeouts)
@@ -83,16 +83,7 @@ class PeersService(Service, Explainer):
         self.file_names = PeerFileNames(self.network, core.defaults)
         server = PeerServer(self.network, self.exchange.contents, shared, self._recipes)
         self.port = PeerPort(settings, self.network, server.on_peer_port)
-        self.koi_node = KoiNode(
-            self._config,
-            PeerDatabase(stored.home.peer_database),
-            koi,
-            catalog=stored.catalog,
-            pages=core.pages.upstream,
-            verdicts=verdicts,
-            has_token=core.access.readers.has_valid_token,
-            timeouts=settings.timeouts,
-        )
+
         self.routes = [
             Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: self.koi_node.answer),
             Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: server.answer),
@@ -124,7 +115,7 @@ class PeersService(Service, Explainer):
 
         def is_trusted(sender: str) -> bool:
             if sender.startswith(PEER_SENDER):
-                return self._config.trust.still_trusts(sender.removeprefix(PEER_SENDER))
+                return self.koi_node.trust.still_trusts(sender.removeprefix(PEER_SENDER))
             # The team decides about the pages from its node.
             return sender.startswith(TEAM_SENDER)
 

@@ -16,9 +16,9 @@ from koinode.protocol.consts import PREFIX
 from koinode.protocol.node import NodeType
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Container, Sequence
 
-    from koinode import RID, Cache, KoiNetNode, NodeInterface
+    from koinode import RID, Cache, NodeInterface
     from koinode.network.address import Address
 
 
@@ -26,7 +26,7 @@ class PeerGraph:
     """A `Discovery` of the full nodes in the graph of a KOI node, which `node` returns.
 
     `networks` are the private networks in which peers may be called, and `dial` connects only to
-    allowed addresses. `is_trusted` returns whether the settings list a node. The first search
+    allowed addresses. `trusted` are the key hashes that the settings list. The first search
     waits `contact_timeout` seconds for a first contact to answer.
     """
 
@@ -35,12 +35,12 @@ class PeerGraph:
         node: Callable[[], NodeInterface | None],
         networks: Sequence[str] = (),
         *,
-        is_trusted: Callable[[KoiNetNode], bool] = lambda _: False,
+        trusted: Container[str] = (),
         contact_timeout: float = 0.0,
     ) -> None:
         self._node = node
         self._networks = tuple(networks)
-        self._is_trusted = is_trusted
+        self._trusted = trusted
         self._contact_timeout = contact_timeout
         self.dial = dialer(self)
 
@@ -54,12 +54,13 @@ class PeerGraph:
         if (node := self._node()) is None:
             return []
         addresses = self._addresses(node)
-        return [
-            PeerLocation(url, str(rid), rid.id if rid.names_key else "", self._is_trusted(rid))
-            for rid, profile in node.graph.profiles()
-            if rid != node.identity.rid
-            and (url := _callable_url(profile.node_type, profile.base_url, addresses))
-        ]
+        found = []
+        for rid, profile in node.graph.profiles():
+            url = _callable_url(profile.node_type, profile.base_url, addresses)
+            if url and rid != node.identity.rid:
+                is_trusted = rid.names_key and rid.id in self._trusted
+                found.append(PeerLocation(url, str(rid), is_trusted))
+        return found
 
     async def search(self) -> None:
         """Wait for the first contact, once. After that the KOI node learns of others by itself."""

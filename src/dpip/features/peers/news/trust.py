@@ -54,39 +54,18 @@ class OwnIndex(Protocol):
         ...
 
 
-class _AllPrivate:
-    def is_private(self, name: str) -> bool:  # noqa: ARG002
-        return True
-
-    def is_restricted(self) -> bool:
-        return False
-
-
 @dataclass(frozen=True, slots=True)
 class Trust:
     """Whose news counts, and which news is passed on.
 
-    `nodes` are the key hashes of the trusted nodes, and `blocked` nodes are ignored. Without an
-    `index`, every name counts as private. `is_followed` returns whether an IPNS name is published
-    or subscribed here.
+    `nodes` are the key hashes of the trusted nodes, and `blocked` nodes are ignored. `is_followed`
+    returns whether an IPNS name is published or subscribed here.
     """
 
-    nodes: frozenset[str] = frozenset()
-    index: OwnIndex = field(default_factory=_AllPrivate)
+    nodes: frozenset[str]
+    index: OwnIndex
     is_followed: Callable[[str], bool] = field(default=lambda _: False)
     blocked: Container[KoiNetNode] = frozenset()
-
-    @classmethod
-    def from_settings(
-        cls,
-        nodes: Iterable[str],
-        index: OwnIndex | None = None,
-        *,
-        is_followed: Callable[[str], bool] = lambda _: False,
-        blocked: Container[KoiNetNode] = frozenset(),
-    ) -> Trust:
-        """Return the trust rules for nodes given by RID or key hash."""
-        return cls(frozenset(map(key_hash, nodes)), index or _AllPrivate(), is_followed, blocked)
 
     def judge(self, rid: RID, sender: KoiNetNode | None) -> Verdict:
         """Return how to treat news of `rid` from the node that signed it."""
@@ -133,6 +112,11 @@ class Trust:
 def key_hash(text: str) -> str:
     """Return the key hash at the end of a node's RID."""
     return text.strip().rpartition("+")[2].lower()
+
+
+def key_hashes(nodes: Iterable[str]) -> frozenset[str]:
+    """Return the key hashes of nodes that are given by their RID, or by that hash."""
+    return frozenset(map(key_hash, nodes))
 
 
 @dataclass(frozen=True, slots=True)
