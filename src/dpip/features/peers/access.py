@@ -12,16 +12,20 @@ from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.content_store import rebuild_archive
 
 if TYPE_CHECKING:
-    from dpip.features.peers.transfer.server import KnowsKey
+    from collections.abc import Callable
+
     from dpip.ipfs import CID
     from dpip.ipfs.archive import StoredArchive
     from dpip.node.core import NodeCore
     from dpip.node.rules import ReleaseRules
     from dpip.store.catalog.file_records import FileRecord
 
+    KnowsKey = Callable[[str], bool]
+    """Returns whether the caller has proven that it knows the whole key of a file."""
+
 
 class PeerAccess:
-    """The `SharingRules` and the `SharedArchives` of a node.
+    """Decides what peers are asked for and what they may have, and finds it by a prefix of its hash.
 
     Two kinds of file are shared: those on upstream's pages, and those at public URLs.
     """

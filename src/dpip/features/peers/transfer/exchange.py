@@ -15,22 +15,21 @@ from __future__ import annotations
 import asyncio
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from dpip.cache.files.sources import BlobReader
 from dpip.cache.files.traffic import MissReason
 from dpip.features.peers.client import ContentKey
 from dpip.features.peers.peer import PeerFailed
 from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind
-from dpip.features.peers.transfer.follow import Follower, Wanted
+from dpip.features.peers.transfer.follow import Follower
 from dpip.features.peers.transfer.server import SharedContent
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
     from dpip.cache.files.sources import FileRequest, Sink
     from dpip.cache.files.traffic import Traffic
+    from dpip.features.peers.access import PeerAccess
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.deltas import Recipes
@@ -42,33 +41,17 @@ FALSE_CLAIM_PENALTY = 120.0
 """Seconds for which a peer is left out that has listed a file as stored, and not sent it."""
 
 
-class SharingRules(Protocol):
-    """Decides what peers are asked for, and what they may have."""
-
-    def is_public(self, record: FileRecord) -> bool:
-        """Return whether peers may know of a file."""
-        ...
-
-    async def shares(self, record: FileRecord) -> bool:
-        """Return whether a peer may have a file."""
-        ...
-
-    async def listed_files(self, project: str) -> tuple[Collection[str], Collection[str]]:
-        """Return the keys of the files of a project, and those of the stored ones."""
-        ...
-
-
 class PeerExchange:
     """The transfers of one node: a `BlobSource` for files."""
 
     def __init__(
-        self, network: PeerNetwork, rules: SharingRules, recipes: Recipes, *, traffic: Traffic
+        self, network: PeerNetwork, access: PeerAccess, recipes: Recipes, *, traffic: Traffic
     ) -> None:
         self.contents: dict[str, SharedContent] = {}
         """What peers can read before it is stored, by the path of their requests."""
         self._network = network
         self._table = network.table
-        self._rules = rules
+        self._access = access
         self._recipes = recipes
         self._traffic = traffic
         self._claims: set[tuple[Peer, str]] = set()
@@ -81,7 +64,7 @@ class PeerExchange:
             return False
         # Not if its project is uploaded or routed, or the same bytes are known as a private file.
         # Even the question would tell peers something about it.
-        return self._rules.is_public(record)
+        return self._access.is_public(record)
 
     def open(self, request: FileRequest) -> BlobReader:
         """Return the reader for one download; see `BlobSource`."""
@@ -95,17 +78,14 @@ class PeerExchange:
         content = SharedContent(
             ContentKey(ContentKind.FILE, record.key.removeprefix(DIGEST_KEY)),
             request.path,
-            partial(self._rules.shares, record),
+            partial(self._access.shares, record),
         )
-        limit = min(record.size or request.max_size, request.max_size)
-        wanted = Wanted(limit, bool(record.size), self._recipes)
         self.contents[content.id.path] = content
-        follower = Follower(self._network, content, wanted)
-        return _PeerReader(self._network, follower, partial(self._end_file, content, follower))
+        return Follower(self._network, content, request, self._recipes, self._end_file)
 
-    def _end_file(self, content: SharedContent, follower: Follower, size: int) -> None:
+    def _end_file(self, follower: Follower, size: int) -> None:
         """Count a download that has ended. `size` bytes of the stored file are from peers."""
-        self.contents.pop(content.id.path, None)
+        self.contents.pop(follower.content.id.path, None)
         delta = follower.delta_received
         # A delta yields the whole file from far fewer bytes, and only those were transferred.
         used = size
@@ -120,7 +100,7 @@ class PeerExchange:
             if delta is not None:
                 counts |= {"delta_files": 1, "delta_size": size, "delta_received": delta}
         else:
-            self._exclude_claimants(content.id.key)
+            self._exclude_claimants(follower.content.id.key)
         self._traffic.add(time.time(), **counts)
 
     def _exclude_claimants(self, key: str) -> None:
@@ -137,7 +117,7 @@ class PeerExchange:
         """
         if not await self._network.are_expected() or not self._may_ask(record):
             return set()
-        listed, stored = await self._rules.listed_files(record.project)
+        listed, stored = await self._access.listed_files(record.project)
         # Peers answer with the starts of hashes, and only those on our own page count.
         by_prefix = {one[:PREFIX_LENGTH]: one for one in listed}
         peers = self._table.usable()
@@ -159,42 +139,6 @@ class PeerExchange:
             return keys
 
         return set[str]().union(*await asyncio.gather(*map(ask, peers)))
-
-
-class _PeerReader(BlobReader):
-    """All peers together, as one source of a download."""
-
-    name = "peer"
-    is_trusted = False
-
-    def __init__(
-        self, network: PeerNetwork, follower: Follower, end: Callable[[int], None]
-    ) -> None:
-        self._network = network
-        self._follower = follower
-        self._end = end
-
-    @property
-    def has_peers(self) -> bool:
-        return bool(self._network.table.known)
-
-    async def read(self, sink: Sink, *, last_resort: bool) -> bool:
-        if last_resort:
-            # Upstream has failed, so it is worth greeting the silent peers again.
-            await self._network.wait_for_all()
-        else:
-            # A node that has just started for this install knows no peers yet.
-            await self._network.wait_ready()
-        try:
-            return await self._follower.read(sink, last_resort=last_resort)
-        finally:
-            self.miss_reason = self._follower.reason
-
-    def reject(self) -> None:
-        self._follower.reject()
-
-    async def close(self, used: int | None) -> None:
-        self._end(used or 0)
 
 
 class _NotShared(BlobReader):

@@ -27,11 +27,11 @@ import logging
 import tempfile
 import time
 from collections import Counter
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, cast
 
 from dpip.cache.files import hedging
+from dpip.cache.files.sources import BlobReader
 from dpip.cache.files.traffic import MissReason
 from dpip.features.peers.peer import PeerFailed
 from dpip.features.peers.protocol import PeerHolding, Stage
@@ -43,9 +43,9 @@ from dpip.ipfs.errors import IpfsError
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
-    from dpip.cache.files.sources import Sink
+    from dpip.cache.files.sources import FileRequest, Sink
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.server import SharedContent
@@ -74,24 +74,31 @@ _BEYOND_THE_END = 2**59
 UPSTREAM_ERRORS = (FileNotFound, UpstreamInvalid, UpstreamUnavailable)
 
 
-@dataclass(slots=True)
-class Wanted:
-    """A file of at most `limit` bytes. It may be rebuilt from `recipes`."""
+class Follower(BlobReader):
+    """All peers together, as one source of a download. `on_end` gets what `close` is told."""
 
-    limit: int
-    is_size_known: bool
-    recipes: deltas.Recipes
+    name = "peer"
+    is_trusted = False
 
-
-class Follower:
-    """One transfer of `content` from peers."""
-
-    def __init__(self, network: PeerNetwork, content: SharedContent, wanted: Wanted) -> None:
+    def __init__(
+        self,
+        network: PeerNetwork,
+        content: SharedContent,
+        request: FileRequest,
+        recipes: deltas.Recipes,
+        on_end: Callable[[Follower, int], None],
+    ) -> None:
+        self.content = content
+        self._network = network
         self._client = network.client
         self._table = network.table
         self._own_id = network.local.id
-        self._content = content
-        self._wanted = wanted
+        self._recipes = recipes
+        self._on_end = on_end
+        size = request.record.size
+        self._limit = min(size or request.max_size, request.max_size)
+        """The most bytes that the file can have."""
+        self._is_size_known = bool(size)
         self._period = network.timeouts.peer_progress
         self._sink: Sink
         self._is_last_resort = self._has_overflowed = False
@@ -117,14 +124,29 @@ class Follower:
         self.delta_received: int | None = None
         """Bytes over the network for the delta, if the file was rebuilt from one."""
         self.mismatches = 0
-        self.reason = MissReason.ABSENT
+        self.miss_reason = MissReason.ABSENT
         """Why the content has not come from peers, if it has not. The last cause counts."""
 
-    async def read(self, sink: Sink, *, last_resort: bool = False) -> bool:
+    @property
+    def has_peers(self) -> bool:
+        """Whether other nodes may be reading along."""
+        return bool(self._table.known)
+
+    async def close(self, used: int | None) -> None:
+        """End the download. `used` bytes of the stored file are from peers."""
+        self._on_end(self, used or 0)
+
+    async def read(self, sink: Sink, *, last_resort: bool) -> bool:
         """Return True at the end of the content, False if this node has to ask the next source.
 
         As a last resort, peers that have failed before are asked too, but only for a whole copy.
         """
+        if last_resort:
+            # Upstream has failed, so it is worth greeting the silent peers again.
+            await self._network.wait_for_all()
+        else:
+            # A node that has just started for this install knows no peers yet.
+            await self._network.wait_ready()
         self._sink, self._suspect, self._is_last_resort = sink, None, last_resort
         if not sink.position:
             # The caller may have dropped the bytes of an earlier call.
@@ -134,8 +156,8 @@ class Follower:
             self._skipped &= self._liars
         elif self._table.is_cut_off:
             # Peers were found but none answers, as behind a firewall. So none will be asked.
-            self.reason = MissReason.UNREACHABLE
-        self._content.stage = Stage.FOLLOWING
+            self.miss_reason = MissReason.UNREACHABLE
+        self.content.stage = Stage.FOLLOWING
         use_tree = not last_resort
         try:
             for _ in range(MAX_CHOICES):
@@ -152,7 +174,7 @@ class Follower:
             return False
         finally:
             # Tells this node's own followers that it has a source now, and waits for no peer.
-            self._content.stage = Stage.FETCHING
+            self.content.stage = Stage.FETCHING
 
     def _is_only_sender(self, peer: Peer) -> bool:
         """Return whether all bytes are from one peer, which claimed to have verified them.
@@ -186,7 +208,7 @@ class Follower:
 
     def _peers_before(self) -> list[Peer]:
         """Return the candidates that come before this node in the order for the content."""
-        return ranked_before(self._content.id.key, self._own_id, self._candidates())
+        return ranked_before(self.content.id.key, self._own_id, self._candidates())
 
     async def _choose(self, *, use_tree: bool) -> PeerHolding | None:
         """Return the peer to follow; None if it is this node's turn to ask upstream."""
@@ -195,7 +217,7 @@ class Follower:
             for peer in ancestors(self._peers_before()):
                 if holding := await self._ask(peer):
                     return holding
-        self._content.askers.clear()
+        self.content.askers.clear()
         holdings = await self._ask_all(self._candidates())
         if self._is_last_resort:
             # Upstream has failed for this node, so it does not wait for others that depend on it.
@@ -205,7 +227,7 @@ class Follower:
         late = [
             PeerHolding(peer, Stage.FOLLOWING, 0)
             for peer in self._candidates()
-            if peer.id in self._content.askers
+            if peer.id in self.content.askers
         ]
         return choose_source([*late, *holdings], self._peers_before())
 
@@ -226,18 +248,18 @@ class Follower:
 
     async def _ask(self, peer: Peer) -> PeerHolding | None:
         try:
-            return await self._client.ask(peer, self._content.id)
+            return await self._client.ask(peer, self.content.id)
         except PeerFailed as error:
             self._unreachable(peer, error)
             return None
 
     async def _rebuild(self, source: PeerHolding) -> bool:
         """Write the file from a delta; return False if there is none, or it is not worth it."""
-        peer, recipes, size = source.peer, self._wanted.recipes, source.available
+        peer, recipes, size = source.peer, self._recipes, source.available
         if not source.recipe:
             # The peer keeps the file whole.
             return False
-        if not deltas.MIN_SIZE < size <= self._wanted.limit:
+        if not deltas.MIN_SIZE < size <= self._limit:
             # A small file is not worth the round trips, and one above the limit is a lie.
             return False
         if self._sink.position:
@@ -246,7 +268,7 @@ class Follower:
         if peer in self._deltas_tried:
             return False
         self._deltas_tried.add(peer)
-        request = partial(self._client.blocks, peer, self._content.id)
+        request = partial(self._client.blocks, peer, self.content.id)
         delta = deltas.Delta(recipes.blocks, size, request, recipes.has_public)
         try:
             recipe = CID.parse(source.recipe)
@@ -259,7 +281,7 @@ class Follower:
         finally:
             self.received += delta.received
         # Not straight into the sink: if rebuilding fails, the whole file can still be requested.
-        folder = self._content.path.parent
+        folder = self.content.path.parent
         with disk_errors(folder), tempfile.TemporaryFile(dir=folder) as file:
             if not await recipes.rebuild(recipe, size, cast("BinaryIO", file)):
                 return False
@@ -312,7 +334,7 @@ class Follower:
     @property
     def _size(self) -> int:
         """The size of the content, or 0 if it is unknown."""
-        return self._wanted.limit if self._wanted.is_size_known else 0
+        return self._limit if self._is_size_known else 0
 
     def _awaits_verification(self, source: PeerHolding) -> bool:
         """Return whether to take no bytes from a peer until it has verified all of them.
@@ -336,7 +358,7 @@ class Follower:
         position = self._sink.position
         offset = _BEYOND_THE_END if self._awaits_verification(source) else position
         try:
-            holding = await self._client.read(source.peer, self._content.id, offset, self._receive)
+            holding = await self._client.read(source.peer, self.content.id, offset, self._receive)
         except PeerFailed as error:
             self._unreachable(source.peer, error)
             if self._has_overflowed:
@@ -355,20 +377,19 @@ class Follower:
 
     async def _find_size(self) -> None:
         """Ask upstream for a size that the page lacks, or a peer could fill `max_file_size`."""
-        wanted = self._wanted
-        if not wanted.is_size_known and self._sink.position > UNCHECKED_SIZE:
-            wanted.is_size_known = True
+        if not self._is_size_known and self._sink.position > UNCHECKED_SIZE:
+            self._is_size_known = True
             with contextlib.suppress(*UPSTREAM_ERRORS):
                 if (sample := await self._sink.sample(0, 1)) and sample.size:
-                    wanted.limit = min(wanted.limit, sample.size)
+                    self._limit = min(self._limit, sample.size)
 
     async def _receive(self, source: PeerHolding, data: bytes) -> None:
         peer = source.peer
         self.received += len(data)
-        if self._sink.position + len(data) > self._wanted.limit:
+        if self._sink.position + len(data) > self._limit:
             self._skip(peer, LIE_PENALTY, "too many bytes")
             self._has_overflowed = True
-            raise PeerFailed(f"more than {self._wanted.limit} bytes")
+            raise PeerFailed(f"more than {self._limit} bytes")
         if self._awaits_verification(source):
             # Accepting them would let a liar blame its own source again and again.
             self._skip(peer, LIE_PENALTY, "unverified bytes")
@@ -389,7 +410,7 @@ class Follower:
                 return True
         elif not await self._is_too_slow(source, rate, meter.slow_periods):
             return False
-        self.reason = MissReason.SLOW
+        self.miss_reason = MissReason.SLOW
         self._skip(source.peer, SLOW_PENALTY, "too slow")
         return True
 
@@ -449,5 +470,5 @@ class Follower:
     def _unreachable(self, peer: Peer, error: PeerFailed) -> None:
         # `_receive` raises the same error for a liar, which it has skipped, and which did answer.
         if peer not in self._skipped:
-            self.reason = MissReason.UNREACHABLE
+            self.miss_reason = MissReason.UNREACHABLE
             self._table.exclude(peer, error.message)

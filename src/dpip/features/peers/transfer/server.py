@@ -20,7 +20,7 @@ import asyncio
 import contextlib
 import hmac
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, BinaryIO, Protocol
+from typing import TYPE_CHECKING, BinaryIO
 
 import msgspec
 from starlette.responses import Response
@@ -40,14 +40,10 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
+    from dpip.features.peers.access import KnowsKey, PeerAccess
     from dpip.features.peers.client import ContentKey
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.transfer.deltas import Recipes
-    from dpip.ipfs import CID
-    from dpip.ipfs.archive import StoredArchive
-
-    KnowsKey = Callable[[str], bool]
-    """Returns whether the caller has proven that it knows the whole key of a file."""
 
 MIN_PIECE = 2**20
 MAX_PIECE = 2**23
@@ -75,30 +71,6 @@ class SharedContent:
         return max(0, size - 1)
 
 
-class SharedArchives(Protocol):
-    """The stored archives that peers may have. They are found by the prefix of their hash."""
-
-    async def find(self, prefix: str, knows: KnowsKey) -> tuple[str, int] | None:
-        """Return hash and size of an archive."""
-        ...
-
-    async def siblings(self, prefix: str, knows: KnowsKey) -> list[str]:
-        """Return the hashes of the public archives of the project that lists a file."""
-        ...
-
-    async def name_on(self, index_url: str, sha256: str) -> str:
-        """Return the name on an index of an archive that `find` has returned; may be empty."""
-        ...
-
-    async def open(self, sha256: str) -> StoredArchive | None:
-        """Return an archive that `find` has returned."""
-        ...
-
-    async def recipe(self, sha256: str) -> CID | None:
-        """Return the recipe of an archive that `find` has returned, if it has one."""
-        ...
-
-
 class PeerServer:
     """Answers peers: `answer` on the node's main port, and `on_peer_port` on the peer port.
 
@@ -109,13 +81,13 @@ class PeerServer:
         self,
         network: PeerNetwork,
         contents: dict[str, SharedContent],
-        archives: SharedArchives,
+        access: PeerAccess,
         recipes: Recipes,
     ) -> None:
         self._network = network
         self._local = network.local
         self._contents = contents
-        self._archives = archives
+        self._access = access
         self._recipes = recipes
         # With all threads busy, the node would take its own delay for an outage.
         self._listing, self._packing = asyncio.Lock(), asyncio.Semaphore(2)
@@ -166,12 +138,12 @@ class PeerServer:
             pass
         elif kind == ContentKind.STORED:
             async with self._listing:
-                keys = await self._archives.siblings(prefix, knows)
+                keys = await self._access.siblings(prefix, knows)
             body = " ".join(key[:PREFIX_LENGTH] for key in keys).encode()
         elif kind == ContentKind.NAME:
-            if found := await self._archives.find(prefix, knows):
+            if found := await self._access.find(prefix, knows):
                 index_url = header(request, b"dpip-index") or ""
-                body = (await self._archives.name_on(index_url, found[0])).encode()
+                body = (await self._access.name_on(index_url, found[0])).encode()
         elif kind == ContentKind.BLOCKS:
             body = await self._blocks(prefix, knows, header(request, b"dpip-blocks") or "")
         elif kind == ContentKind.FILE:
@@ -196,8 +168,8 @@ class PeerServer:
         return msgspec.json.encode(hello)
 
     async def _blocks(self, prefix: str, knows: KnowsKey, cids: str) -> bytes:
-        found = await self._archives.find(prefix, knows)
-        if found is None or (recipe := await self._archives.recipe(found[0])) is None:
+        found = await self._access.find(prefix, knows)
+        if found is None or (recipe := await self._access.recipe(found[0])) is None:
             return b""
         async with self._packing:
             return await asyncio.to_thread(self._recipes.pack, recipe, cids.split())
@@ -228,15 +200,15 @@ class PeerServer:
 
     async def _stored(self, request: Request, knows: KnowsKey) -> Response | None:
         prefix = request["path"][-PREFIX_LENGTH:]
-        if (found := await self._archives.find(prefix, knows)) is None:
+        if (found := await self._access.find(prefix, knows)) is None:
             return None
         sha256, size = found
         if request.method == "HEAD":
-            recipe = await self._archives.recipe(sha256)
+            recipe = await self._access.recipe(sha256)
             return Response(headers=_headers(Stage.COMPLETE, size, 0, str(recipe or "")))
         file = None
         with contextlib.suppress(DpipError, OSError):
-            archive = await self._archives.open(sha256)
+            archive = await self._access.open(sha256)
             file = resources(request).enter_context(archive.open()) if archive else None
         if file is None or archive is None:
             return None
