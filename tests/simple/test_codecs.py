@@ -25,7 +25,6 @@ from dpip.simple.codecs import (
 from dpip.simple.codecs.project_list import (
     HtmlListReader,
     JsonListReader,
-    ListReader,
     encode_html,
     encode_json,
 )
@@ -317,7 +316,7 @@ def gather(pieces: AsyncIterator[bytes]) -> bytes:
     return asyncio.run(main())
 
 
-def read(reader: ListReader, raw: bytes, step: int) -> list[ProjectEntry]:
+def read(reader: JsonListReader | HtmlListReader, raw: bytes, step: int) -> list[ProjectEntry]:
     found: list[ProjectEntry] = []
     for start in range(0, len(raw), step):
         found += reader.feed(raw[start : start + step])

@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+from dataclasses import replace
+
 from dpip.simple.model import File, Project
 from dpip.simple.server.legacy_json import UNKNOWN_TIME, legacy
 
@@ -17,7 +19,7 @@ def test_legacy_json_has_releases_by_version() -> None:
         file("thing-3.0rc1-py3-none-any.whl"),
     )
     project = Project("thing", files, versions=("0.1", "1.0", "2.0", "3.0rc1"))
-    old = legacy(project, "https://host", 42)
+    old = legacy(replace(project, last_serial=42), "https://host")
     assert old["last_serial"] == 42
     assert old["info"]["version"] == "2.0"
     assert list(old["releases"]) == ["0.1", "1.0", "2.0", "3.0rc1"]
@@ -31,4 +33,4 @@ def test_legacy_json_has_releases_by_version() -> None:
 
 
 def test_files_without_hash_are_omitted() -> None:
-    assert legacy(Project("p", (File("p-1.tar.gz", ""),)), "", None)["releases"] == {}
+    assert legacy(Project("p", (File("p-1.tar.gz", ""),)), "")["releases"] == {}

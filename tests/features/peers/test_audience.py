@@ -10,7 +10,7 @@ from tests.ipfs.in_memory import MemoryRecords
 
 from dpip.features.peers.news.handlers import NewsHandlers
 from dpip.features.peers.news.index_heads import IndexHeads
-from dpip.features.peers.news.records import FileClaim, claim_of, file_contents, project_contents
+from dpip.features.peers.news.records import claim_of, file_contents, project_contents
 from dpip.features.peers.news.rids import KINDS, PrivateRelease, PypiFile, PypiProject
 from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
 from dpip.simple.model import File, Project
@@ -67,7 +67,7 @@ def news(name: str) -> list[KnowledgeObject]:
     filename = f"{name}-1.0.tar.gz"
     file = File(filename, f"http://host.invalid/{filename}", {"sha256": "0" * 64}, size=1)
     claims = (
-        (PypiFile(name, filename), file_contents(FileClaim(file))),
+        (PypiFile(name, filename), file_contents(file)),
         (
             PypiProject(name),
             project_contents(claim_of(Project(name, (file,)), None)),

@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 
 from dpip.features.peers.news.records import (
     BadClaim,
-    FileClaim,
     claim_of,
     digest_of,
     file_contents,
@@ -69,9 +68,9 @@ def over_the_wire(contents: dict[str, Any]) -> dict[str, Any]:
 
 @given(files(), st.none() | st.just("bafy"))
 def test_file_round_trip(file: File, cid: str | None) -> None:
-    contents = over_the_wire(file_contents(FileClaim(file, cid)))
+    contents = over_the_wire(file_contents(file, cid))
     read = read_file(file.filename, contents)
-    assert (read.file, read.cid) == (file, cid)
+    assert (read, contents.get("cid")) == (file, cid)
 
 
 @given(pages, st.randoms())
@@ -122,7 +121,7 @@ def test_file_without_hash_is_not_published() -> None:
 )
 def test_invalid_file_records(changes: dict[str, Any]) -> None:
     file = File("demo-1.tar.gz", "https://index.invalid/x", {"sha256": "0" * 64}, size=1)
-    good = file_contents(FileClaim(file))
+    good = file_contents(file)
     read_file("demo-1.tar.gz", good)
     with pytest.raises(BadClaim):
         read_file("demo-1.tar.gz", {**good, **changes})

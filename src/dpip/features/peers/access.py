@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class PeerAccess:
-    """Decides what peers are asked for and what they may have, and finds it by a prefix of its hash.
+    """Decides what peers are asked for, and finds what they may have by the start of its hash.
 
     Two kinds of file are shared: those on upstream's pages, and those at public URLs.
     """

@@ -52,8 +52,7 @@ class KoiState:
             held = dict(counts.fetchall())
             [waiting] = database.execute("SELECT count(*) FROM outbox").fetchone()
             [last] = database.execute(LAST_CHANGE).fetchone()
-        peers = max(0, held.get(NODE, 0) - 1)
-        return {"rid": self.rid, "peers": peers, "held": held, "waiting": waiting, "last": last}
+        return {"rid": self.rid, "held": held, "waiting": waiting, "last": last}
 
     def peers(self) -> list[dict[str, Any]]:
         """Return all other nodes with URL, subscriptions in both directions, and queued events."""

@@ -40,7 +40,7 @@ from dpip.base.http.urls import (
     without_credentials,
 )
 from dpip.simple.client.transport import ask, body
-from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader, ListReader
+from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.page import HEADERS, PageResponse, Validators
 from dpip.simple.repository import (
@@ -265,7 +265,7 @@ class IndexClient:
         async with ask(self._transport, self._root, {"Accept": ACCEPT}) as response:
             _check_status(response.status, _headers(response), self._root)
             is_json = self._response(response, b"").is_json
-            reader: ListReader = JsonListReader() if is_json else HtmlListReader()
+            reader = JsonListReader() if is_json else HtmlListReader()
             async for data in body(response, self._root):
                 for entry in reader.feed(data):
                     yield entry

@@ -12,7 +12,7 @@ from __future__ import annotations
 import codecs
 import re
 from html.parser import HTMLParser
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -46,20 +46,8 @@ _root = msgspec.json.Decoder(_Root)
 _ROWS_BEGIN = re.compile(rb'"projects"\s*:\s*\[')
 
 
-class ListReader(Protocol):
-    """Incremental decoder for the project list."""
-
-    def feed(self, data: bytes) -> Sequence[ProjectEntry]:
-        """Return the entries that this data completes. Raises UpstreamInvalid."""
-        ...
-
-    def finish(self) -> Sequence[ProjectEntry]:
-        """Return the last entries. Raises UpstreamInvalid if the list is truncated."""
-        ...
-
-
 class JsonListReader:
-    """Decoder for JSON (PEP 691)."""
+    """Incremental decoder for JSON (PEP 691). Its methods raise UpstreamInvalid."""
 
     def __init__(self) -> None:
         self._pending = b""
@@ -117,7 +105,7 @@ def _entries(rows: Sequence[_Row]) -> Sequence[ProjectEntry]:
 
 
 class HtmlListReader(HTMLParser):
-    """Decoder for HTML (PEP 503). The name is the last path component of a link."""
+    """The same for HTML (PEP 503). The name is the last path component of a link."""
 
     def __init__(self) -> None:
         super().__init__(convert_charrefs=True)

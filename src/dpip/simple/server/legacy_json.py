@@ -94,7 +94,7 @@ class JsonResponses:
             raise ProjectNotFound(f"{page.name!r} is quarantined")
         pairs = zip(project.files, urls, strict=True)
         files = tuple(msgspec.structs.replace(file, url=url) for file, url in pairs)
-        content = legacy(replace(project, files=files), _origin(request), project.last_serial)
+        content = legacy(replace(project, files=files), _origin(request))
         if version:
             content = await self._release(content, version, project, await self._available(page))
         headers = {"content-type": "application/json", "cache-control": "max-age=10"}
@@ -147,7 +147,7 @@ class JsonResponses:
         return {**content, "urls": files}
 
 
-def legacy(project: Project, origin: str, serial: int | None) -> dict[str, Any]:
+def legacy(project: Project, origin: str) -> dict[str, Any]:
     """Return a page in the legacy format.
 
     `origin` is the base of file URLs, such as "https://host".
@@ -160,7 +160,7 @@ def legacy(project: Project, origin: str, serial: int | None) -> dict[str, Any]:
     newest = _newest(version for version, files in releases.items() if files)
     return {
         "info": {"name": project.name, "version": newest, "yanked": False},
-        "last_serial": serial or 0,
+        "last_serial": project.last_serial or 0,
         "releases": releases,
         "urls": releases.get(newest, []),
         "vulnerabilities": UNKNOWN_VULNERABILITIES,

@@ -66,7 +66,7 @@ class PeerDatabase:
 
     def pending(self) -> list[tuple[str, int]]:
         """Return (name, stamp) of projects with news; each news increases the stamp."""
-        return self._all("SELECT name, stamp FROM pending ORDER BY name LIMIT 500")
+        return self._run("SELECT name, stamp FROM pending ORDER BY name LIMIT 500")
 
     def remove_pending(self, name: str, stamp: int) -> None:
         """Unmark a project, unless there was more news since `stamp`."""
@@ -81,19 +81,12 @@ class PeerDatabase:
         self.set_value(f"sender of {name}", key_hash)
 
     def _one(self, query: str, *values: Any) -> Any:
-        rows = self._all(query, *values)
+        rows = self._run(query, *values)
         return rows[0] if rows else None
 
-    def _all(self, query: str, *values: Any) -> list[Any]:
+    def _run(self, query: str, *values: Any) -> list[Any]:
         try:
             with self._lock:
                 return self._connection.execute(query, values).fetchall()
-        except sqlite3.Error as error:
-            raise handle_sqlite_error(error, self._path) from None
-
-    def _run(self, statement: str, *values: Any) -> None:
-        try:
-            with self._lock:
-                self._connection.execute(statement, values)
         except sqlite3.Error as error:
             raise handle_sqlite_error(error, self._path) from None

@@ -7,7 +7,6 @@ order knows when the set is complete; a page is only made from a complete set.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -53,15 +52,6 @@ class ProjectClaim(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     releases: tuple[str, ...] = ()
     files: str | None = None
     namespaces: tuple[Namespace, ...] | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class FileClaim:
-    """The contents of `orn:pypi.file:<name>/<filename>`: a file, and its CIDs if known."""
-
-    file: File
-    cid: str | None = None
-    recipe: str | None = None
 
 
 def claim_of(project: Project, page: str | None) -> ProjectClaim:
@@ -112,15 +102,13 @@ def read_project(name: str, contents: Any) -> ProjectClaim:
     return claim
 
 
-def file_contents(claim: FileClaim) -> dict[str, Any]:
-    """Return the contents of a file's bundle: the PEP 691 file with `cid` and `recipe`."""
-    contents: dict[str, Any] = dict(encode_file(claim.file))
-    known = {"cid": claim.cid, "recipe": claim.recipe}
-    contents.update((key, value) for key, value in known.items() if value is not None)
-    return contents
+def file_contents(file: File, cid: str | None = None) -> dict[str, Any]:
+    """Return the contents of `orn:pypi.file:<name>/<filename>`: the PEP 691 file, and its CID."""
+    contents = encode_file(file)
+    return contents if cid is None else contents | {"cid": cid}
 
 
-def read_file(filename: str, contents: Any) -> FileClaim:
+def read_file(filename: str, contents: Any) -> File:
     """Parse the bundle of a file. Raises BadClaim."""
     try:
         file = decode_file(contents)
@@ -132,8 +120,7 @@ def read_file(filename: str, contents: Any) -> FileClaim:
         raise BadClaim(f"the news of {filename!r} has no SHA-256")
     if not file.url.startswith(("https://", "http://")):
         raise BadClaim(f"the news of {filename!r} has no http(s) URL")
-    cid, recipe = contents.get("cid"), contents.get("recipe")
-    return FileClaim(file, _text(cid), _text(recipe))
+    return file
 
 
 def page_of(claim: ProjectClaim, files: Iterable[File]) -> Project | None:
@@ -150,10 +137,6 @@ def page_of(claim: ProjectClaim, files: Iterable[File]) -> Project | None:
         last_serial=claim.serial,
         namespaces=claim.namespaces,
     )
-
-
-def _text(value: Any) -> str | None:
-    return value if isinstance(value, str) else None
 
 
 def is_newer(claim: ProjectClaim, at: datetime, record: PageRecord | None) -> bool:
@@ -184,7 +167,7 @@ def files(cache: Cache, name: str) -> list[File]:
     for rid, contents in cache.store.rows(_FILES.format("rid, contents"), _file_range(name)):
         try:
             filename = rid.partition("/")[2]
-            found.append(read_file(filename, msgspec.json.decode(contents)).file)
+            found.append(read_file(filename, msgspec.json.decode(contents)))
         except BadClaim:
             continue
     return found
@@ -246,7 +229,7 @@ def news_of(
             continue
         rid = PypiFile(project.name, file.filename)
         listed.add(rid)
-        contents = file_contents(FileClaim(file, cids.get(file.sha256)))
+        contents = file_contents(file, cids.get(file.sha256))
         found.append(KnowledgeObject.from_bundle(Bundle.generate(rid, contents, now=at)))
     found += [_deletion(rid) for rid in sorted(known) if rid not in listed]
     contents_of_project = project_contents(claim_of(project, page))
