@@ -98,6 +98,7 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
         page_filters=[guard.page_filter],
         file_sources=[peers.exchange, *team.file_sources],
         peers=peers.network,
+        metadata_peers=peers.exchange.metadata,
         remote_files=[peers.exchange, followed],
         file_names=peers.file_names,
         remote_blocks=published.remote_blocks,

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from dpip.base.handlers.responses import Handler
+    from dpip.cache.files.files import MetadataPeers
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies
     from dpip.ipfs import Blockstore
@@ -51,6 +52,8 @@ class Extensions:
     """Who is asked for a file, in order, before its host is."""
     peers: Peers | None = None
     """Who may ask for a file as soon as a page lists it."""
+    metadata_peers: MetadataPeers | None = None
+    """Who is asked for the metadata file of a wheel if its host does not send it."""
     remote_files: Sequence[RemoteFiles] = ()
     """Who has files that can still be offered while upstream is down."""
     file_names: FileNames | None = None

@@ -57,6 +57,7 @@ class Node:
         pages.apply_layers()
         # The host of a file is the last resort.
         core.file_sources[-1:-1] = extensions.file_sources
+        core.files.metadata_peers = extensions.metadata_peers
         core.access.tokens = extensions.reader_tokens
         core.changes.rules = extensions.rules
 

@@ -58,11 +58,11 @@ from dpip.simple.repository import (
     WholeFile,
 )
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
-from dpip.store.catalog.file_records import PUBLIC_URLS
+from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.content_store import StoreDamaged
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
+    from collections.abc import AsyncGenerator, Awaitable, Callable
 
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.downloads import Downloader
@@ -72,6 +72,9 @@ if TYPE_CHECKING:
     from dpip.simple.client import FileStream
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
+
+    MetadataPeers = Callable[[FileRecord], Awaitable[bytes | None]]
+    """Returns the metadata file of a wheel from a peer, with the hash that is on its page."""
 
 
 log = logging.getLogger(__name__)
@@ -99,6 +102,7 @@ class Files:
         may_rebuild: Callable[[str], bool] = lambda _: True,
         on_use: Callable[[str], None] = lambda _: None,
     ) -> None:
+        self.metadata_peers: MetadataPeers | None = None
         self._archives = archives
         self._catalog = catalog
         self._downloader = downloader
@@ -605,12 +609,18 @@ class Files:
             log.warning("metadata is forwarded without storing it: %s", error.message)
 
     async def _fetch_metadata(self, record: FileRecord) -> bytes:
-        """Try the metadata file, range requests, and then the whole wheel."""
+        """Try the metadata file, peers, range requests, and then the whole wheel."""
+        body = None
+        if record.sidecar and not self._offline:
+            body = await self._fetch_sidecar(record)
+        # As with archives, peers take no part in what comes from other indexes.
+        if body is None and self.metadata_peers is not None and record.index_url == OWN_INDEX:
+            body = await self.metadata_peers(record)
+        if body is not None:
+            return body
         if self._offline:
             # The wheel may still be rebuilt from chunks, or come from a peer.
             return await self._metadata_from_file(record)
-        if record.sidecar and (body := await self._fetch_sidecar(record)) is not None:
-            return body
         try:
             return await self._metadata_by_range(record)
         except (FileNotFound, UpstreamInvalid, UpstreamUnavailable):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.cache.files.archive_metadata import read_wheel_metadata
 from dpip.ipfs.errors import IpfsError
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
@@ -88,6 +90,19 @@ class PeerAccess:
             if await self.shares_file(archive.sha256, archive.filename):
                 return archive.sha256, archive.size
         return None
+
+    async def metadata(self, prefix: str, knows: KnowsKey) -> bytes:
+        """Return the metadata file of a shared wheel; nothing if it would have to be fetched."""
+        catalog, archives = self._stored.catalog, self._stored.contents.files
+        for record in await asyncio.to_thread(catalog.files_with_prefix, prefix):
+            if not (knows(record.key) and await self.shares_file(record.key, record.filename)):
+                continue
+            if body := catalog.metadata(record.key):
+                return body
+            if wheel := archives.find(record.key, record.filename):
+                with contextlib.suppress(DpipError):
+                    return await asyncio.to_thread(read_wheel_metadata, record.filename, wheel)
+        return b""
 
     async def siblings(self, prefix: str, knows: KnowsKey) -> list[str]:
         """Return the hashes of the public archives of the project that lists a file."""

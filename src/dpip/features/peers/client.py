@@ -28,6 +28,8 @@ HELLO = ROOT + "hello"
 MAX_ANSWER = 2**17
 """Bytes of a greeting or of a list of stored files."""
 MAX_BLOCKS_ANSWER = 2**23
+MAX_METADATA = 2**20
+"""Bytes of a metadata file. A larger one is read from its wheel."""
 MAX_NAME = 255
 
 
@@ -99,6 +101,12 @@ class PeerClient:
         content, headers = ContentKey(ContentKind.NAME, sha256), {"dpip-index": index_url}
         async with self._request("GET", peer, content, headers, self.timeout) as response:
             return (await _body(response, MAX_NAME)).decode()
+
+    async def metadata(self, peer: Peer, key: str) -> bytes:
+        """Return what a peer says is the metadata file of a wheel; empty if it has none."""
+        content = ContentKey(ContentKind.METADATA, key)
+        async with self._request("GET", peer, content, {}, self.timeout) as response:
+            return await _body(response, MAX_METADATA)
 
     async def blocks(self, peer: Peer, file: ContentKey, cids: Sequence[CID]) -> bytes:
         """Return blocks of a file's recipe as `deltas.py` packs them; empty if it has none."""

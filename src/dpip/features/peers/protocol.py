@@ -25,6 +25,7 @@ class ContentKind(enum.StrEnum):
     """
 
     FILE = "file"
+    METADATA = "metadata"
     BLOCKS = "blocks"
     STORED = "stored"
     NAME = "name"

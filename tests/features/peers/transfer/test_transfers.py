@@ -221,13 +221,14 @@ def test_a_peer_gets_no_file_that_is_for_the_owner_only(run: Run) -> None:
     run(scenario)
 
 
-def test_metadata_is_not_taken_from_peers(run: Run) -> None:
+def test_forged_metadata_is_refused(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         peer = await local.fake(FakePeer("complete", b"Name: demo\nRequires-Dist: evil\n"))
         url = await local.node()
         await local.get(f"{url}/simple/demo/")
-        assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
-        assert not peer.seen
+        local.index.switches.status = 503
+        assert await local.get(f"{url}{FILE}.metadata") in {503, 504}
+        assert any("/metadata/" in request["path"] for request in peer.seen)
 
     run(scenario)
 

@@ -13,6 +13,7 @@ place of asking upstream.
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import time
 from functools import partial
 from typing import TYPE_CHECKING
@@ -139,6 +140,23 @@ class PeerExchange:
             return keys
 
         return set[str]().union(*await asyncio.gather(*map(ask, peers)))
+
+    async def metadata(self, record: FileRecord) -> bytes | None:
+        """Return the metadata file of a wheel from a peer, for when its index does not send it."""
+        # Without its hash on the page, a peer could add any dependency to the metadata.
+        if record.metadata_sha256 is None or not self._may_ask(record):
+            return None
+        await self._network.wait_ready()
+
+        async def ask(peer: Peer) -> bytes | None:
+            try:
+                body = await self._network.client.metadata(peer, record.key)
+            except PeerFailed as error:
+                self._table.exclude(peer, error.message)
+                return None
+            return body if hashlib.sha256(body).hexdigest() == record.metadata_sha256 else None
+
+        return next(filter(None, await asyncio.gather(*map(ask, self._table.usable()))), None)
 
 
 class _NotShared(BlobReader):

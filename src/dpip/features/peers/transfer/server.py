@@ -4,6 +4,7 @@
     HEAD /peer/v1/file/PREFIX     `dpip-holding: STAGE BYTES [RECIPE]` of a file
     GET  /peer/v1/file/PREFIX     the same, with a piece from `dpip-offset` on
     GET  /peer/v1/blocks/PREFIX   the blocks in `dpip-blocks`, if they belong to that file's recipe
+    GET  /peer/v1/metadata/PREFIX the metadata file of that wheel
     GET  /peer/v1/stored/PREFIX   the prefixes of the stored files of that file's project
     GET  /peer/v1/name/PREFIX     the name of a stored file on upstream, or on the `dpip-index`
 
@@ -144,6 +145,8 @@ class PeerServer:
             if found := await self._access.find(prefix, knows):
                 index_url = header(request, b"dpip-index") or ""
                 body = (await self._access.name_on(index_url, found[0])).encode()
+        elif kind == ContentKind.METADATA:
+            body = await self._access.metadata(prefix, knows)
         elif kind == ContentKind.BLOCKS:
             body = await self._blocks(prefix, knows, header(request, b"dpip-blocks") or "")
         elif kind == ContentKind.FILE:
