@@ -34,10 +34,9 @@ from dpip.base.timeouts import Timeouts
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.sources import OriginSource
 from dpip.features.mirror.rules.config import parse_config
-from dpip.features.mirror.rules.read_metadata import MetadataFilter, read_sidecars
 from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.features.mirror.sync.plan import RULES
-from dpip.features.mirror.sync.queue import SyncQueue, coverage
+from dpip.features.mirror.sync.queue import coverage
 from dpip.features.mirror.sync.sync import Sync
 from dpip.features.published.publish import ProjectChange, Publisher
 from dpip.features.published.tree import PublishedFile
@@ -100,20 +99,16 @@ def resident(pid: int) -> float:
 def sync(home: Path, projects: int) -> dict[str, float]:
     """Follow an upstream in which some projects changed, then read the changes."""
     catalog = Catalog(home / "cache.db")
-    worklist = SyncQueue(catalog)
-    worklist.set_mark(RULES, "none").result()
+    catalog.set_mark(RULES, "").result()
     count = min(CHANGES, projects // 2)
     changed = frozenset(random.Random(2).sample(range(projects), count))
     upstream: Any = MemoryUpstream(projects, changed)
     archives = LocalArchives(home / "archives")
     work = Sync(
-        metadata_filter=MetadataFilter(catalog, read_sidecars(upstream)),
         upstream=upstream,
         scope=MirrorScope(parse_config({})),
-        rules="none",
         is_own=lambda _: True,
         catalog=catalog,
-        queue=worklist,
         archives=archives,
         downloader=Downloader(
             sources=[OriginSource(upstream)],

@@ -76,7 +76,6 @@ def _features(core: NodeCore) -> Features:
         rules=guard.rules,
         verdicts=guard.news.handler,
         heads=published.heads,
-        leaves=published.followed.leaves,
     )
     team = TeamService(core, guard, peers.koi_node.key)
     web = WebService(core, guard, peers, team)
@@ -92,9 +91,9 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
         page_sources=[private.source, *team.page_sources],
         upstream_layers=[mirror, followed],
         page_copies=team.page_copies,
-        page_peers=peers.exchange,
         page_filters=[guard.page_filter],
         file_sources=[peers.exchange, *team.file_sources],
+        peers=peers.network,
         metadata_peers=peers.exchange.metadata,
         remote_files=[peers.exchange, followed],
         file_names=peers.file_names,

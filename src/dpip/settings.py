@@ -213,7 +213,7 @@ class Settings(NamedTuple):
     cluster: Cluster = ""
     """Share public files with the nodes behind a DNS name, or with all that use one node's URL."""
     cluster_secret: ClusterSecret = ""
-    """Peers with this secret are trusted to pass on pages; `lan` and `cluster` admit no others."""
+    """With this secret, `lan` and `cluster` admit only nodes that have it too."""
     peer_port: Port = 4749
     """Port for the peers of `lan` and `cluster`, on all addresses. If it is taken, a free one."""
     first_contact: TextList = ()
@@ -234,8 +234,6 @@ class Settings(NamedTuple):
     trusted_nodes: TextList = ()
     """Peers whose news and blocks of public packages are trusted: RIDs or key hashes, separated by
     commas."""
-    trusted_root: Text = ""
-    """Trusted root file (JSON) for verifying attestations. Default: Sigstore's public instance."""
     allow_unsigned: Flag = False
     """Accept peers that use KOI-net 1.0, which has no signatures."""
     private_readers: TextList = THIS_MACHINE

@@ -42,8 +42,6 @@ class Timeouts(NamedTuple):
     # Pages and outages
     stored_page: float = 5.0
     """For upstream to confirm or replace a stored page. Then that page is served as stale."""
-    changed_page: float = 5.0
-    """Further time for a page that is known to have changed: more than `peer_update`."""
     slow_page: float = 1.0
     """For a host to send a page of which a copy is stored. Then the host is probed."""
     last_pages: float = 3.0
@@ -76,10 +74,8 @@ class Timeouts(NamedTuple):
     """For a peer to respond; longer responses get a multiple. Then it is left out for a while."""
     peer_progress: float = 6.0
     """For a peer to show its rate. Then a slow one is compared with other sources."""
-    peer_document: float = 12.0
-    """For a page or a metadata file from peers. Then upstream is asked."""
-    peer_update: float = 2.0
-    """The same for a changed page. With more, a peer could fake an outage and so hide a release."""
+    peer_names: float = 12.0
+    """For peers to name the locked files that a page lacks. Then the page goes without them."""
     peer_block: float = 5.0
     """For a peer to send a block of a followed index. Then other sources are asked."""
     peer_introduction: float = 5.0
@@ -111,11 +107,6 @@ class Timeouts(NamedTuple):
     """For the first copy of the OSV feeds. Then requests are answered without it."""
     refusal_reason: float = 5.0
     """For the page that tells why an install has failed. Then no reason is given."""
-    web_search: float = 1.0
-    """For the search index of the web page; other views wait a fraction. Then they show what has
-    been indexed so far."""
-    web_readme: float = 10.0
-    """For a README to be formatted. Then it is shown as plain text."""
     quiet_store: float = 10.0
     """For another new file, because installs come in bursts. Then store maintenance begins."""
 

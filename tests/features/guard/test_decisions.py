@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 from tests.features.guard.records import record
+from tests.features.peers.own_index import PrivateNames
 
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration
@@ -110,7 +111,7 @@ def test_verdicts_cannot_be_forged() -> None:
     moved = news.sign(replace(block, subject=Subject("b")), key)
     for forged in (news.sign(block, other), changed, moved, {}, {"ruling": 1}):
         assert news.verify(rid, forged) is None
-    trust = Trust(frozenset({trusted.id}))
+    trust = Trust(frozenset({trusted.id}), PrivateNames())
     assert trust.judge(rid, stranger) is Verdict.CLAIM
     assert trust.judge(news.rid_of(replace(block, issuer=str(stranger))), trusted) is Verdict.IGNORE
     assert not trust.hidden_from(stranger)(str(rid))
@@ -119,7 +120,7 @@ def test_verdicts_cannot_be_forged() -> None:
 def test_a_private_verdict_is_neither_applied_nor_passed_on() -> None:
     key = PrivateKey.generate()
     issuer = key.node_rid("security")
-    trust = Trust(frozenset({issuer.id}))
+    trust = Trust(frozenset({issuer.id}), PrivateNames())
     private = RID.from_string(f"orn:pypi.verdict:{issuer.id}/private/{Subject('a').key}")
     assert trust.judge(private, issuer) is Verdict.IGNORE
     assert trust.is_hidden(str(private))

@@ -10,10 +10,8 @@ from typing import Any
 from tests.cache.homes import Mirror
 
 from dpip.features.mirror.rules.config import parse_config
-from dpip.features.mirror.rules.read_metadata import MetadataFilter
 from dpip.features.mirror.rules.scope import MirrorScope, fingerprint
 from dpip.features.mirror.sync.due import RetryDelays
-from dpip.features.mirror.sync.plan import ChangelogSource
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.mirror.sync.sync import Sync, SyncLimits, SyncRound
 
@@ -36,28 +34,20 @@ class Follower:
         closure: dict[str, frozenset[str]] | None = None,
         own: Callable[[str], bool] = lambda _: True,
         patience: float = 0.0,
-        changelog: ChangelogSource | None = None,
         **limits: Any,
     ) -> SyncRound:
         m = self.mirror
-
-        async def find() -> ChangelogSource | None:
-            return changelog
 
         async def run() -> SyncRound:
             rules = fingerprint(table, (), closure or {})
             scope = MirrorScope(parse_config(table), closure or {}, rules)
             work = Sync(
                 upstream=m.index,
-                changelog=find,
                 scope=scope,
-                rules=rules,
                 is_own=own,
                 catalog=m.catalog,
-                queue=self.worklist,
                 archives=m.archives,
                 downloader=m.downloader,
-                metadata_filter=MetadataFilter(m.catalog, m.files().metadata_of),
                 now=m.clock,
                 limits=SyncLimits(max_wait=patience, retry_delays=RetryDelays(first=1), **limits),
             )

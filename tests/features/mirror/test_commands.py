@@ -5,7 +5,6 @@ import json
 import subprocess
 import sys
 import urllib.request
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -87,14 +86,14 @@ def test_a_home_without_a_mirror_is_an_error(tmp_path: Path) -> None:
 
 
 def test_invalid_rules_are_not_written(tmp_path: Path) -> None:
-    done = dpip("mirror", "init", "--home", str(tmp_path), "--regex", "(")
+    done = dpip("mirror", "init", "--home", str(tmp_path), "--python", "three")
     assert done.returncode == 2
     assert not (tmp_path / "mirror.toml").exists()
 
 
 @pytest.mark.parametrize(
     "words",
-    [("--latest", "0"), ("--max-size", "0"), ("--max-size", "-1"), ("--uploaded-after", "soon")],
+    [("--latest", "0"), ("--max-size", "0"), ("--max-size", "-1")],
 )
 def test_a_bound_that_would_hide_everything_is_not_written(
     tmp_path: Path, words: tuple[str, str]
@@ -131,25 +130,10 @@ def test_a_running_node_shows_what_a_sync_changed(tmp_path: Path) -> None:
     assert gone == {"quarantined": 1}
 
 
-def test_metadata_filter_is_set_on_the_command_line(tmp_path: Path) -> None:
-    with upstream() as index:
-        index.add("bound", wheel("bound", "1.0", requires_python=">=3.12"))
-        index.add("bound", wheel("bound", "0.9", requires_python=">=3.8"))
-        words = ["--metadata", "requires-python=3.9", "--metadata", "requires-dist=!evil*"]
-        made = dpip("mirror", "init", "--home", str(tmp_path), "--index-url", index.url, *words)
-        assert made.returncode == 0, made.stderr
-        assert mirror(tmp_path, "sync")[0] == 0
-    with node(tmp_path) as served:
-        page = get(f"{served.simple}bound/")
-        assert [file["filename"] for file in page["files"]] == ["bound-0.9-py3-none-any.whl"]
-
-
-def test_an_invalid_metadata_filter_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "mirror.toml").write_text('[mirror]\nmetadata = { licence = "MIT*" }\n')
+def test_an_unknown_rule_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "mirror.toml").write_text('[mirror]\nmetadata = { license = "MIT*" }\n')
     done = dpip("mirror", "sync", "--home", str(tmp_path))
-    assert (done.returncode, "licence" in done.stderr) == (2, True)
-    done = dpip("mirror", "init", "--home", str(tmp_path), "--metadata", "license")
-    assert (done.returncode, "FIELD=PATTERN" in done.stderr) == (2, True)
+    assert (done.returncode, "unknown key 'metadata'" in done.stderr) == (2, True)
 
 
 def test_a_running_node_applies_new_rules(tmp_path: Path) -> None:
@@ -239,29 +223,20 @@ def test_dependencies_are_mirrored_with_what_needs_them(tmp_path: Path) -> None:
         assert "tomli==1.0" in got.stdout
 
 
-def test_verify_lists_differences_with_hashes(tmp_path: Path) -> None:
+def test_verify_finds_and_repairs_a_damaged_file(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         first, second = wheel("thing", "1.0"), wheel("thing", "2.0")
         index.add("thing", first, second)
         dpip("mirror", "init", "--home", str(tmp_path), "--index-url", index.url)
         assert mirror(tmp_path, "sync")[0] == 0
-        same = dpip("store", "verify", "--upstream", "Thing", "--home", str(tmp_path))
+        same = dpip("store", "verify", "Thing", "--home", str(tmp_path))
         assert (same.returncode, "no errors" in same.stdout) == (0, True), same.stderr
-        index.projects["thing"] = [
-            replace(first, yanked="oops"),
-            wheel("thing", "3.0"),
-        ]
         [path] = tmp_path.glob(f"archives/whole/??/{first.sha256}/*")
         path.write_bytes(b"rotten")
-        done = dpip("store", "verify", "--upstream", "--home", str(tmp_path), "--json")
+        done = dpip("store", "verify", "--home", str(tmp_path), "--json")
         assert done.returncode == 1
         found = {(one["kind"], one["name"]) for one in json.loads(done.stdout)["findings"]}
-        assert found == {
-            ("yanked", first.filename),
-            ("lost-archive", first.filename),
-            ("extra", second.filename),
-            ("missing", "thing-3.0-py3-none-any.whl"),
-        }
+        assert found == {("lost-archive", first.filename)}
     repaired = dpip("store", "verify", "--repair", "--home", str(tmp_path))
     assert (repaired.returncode, first.filename in repaired.stdout) == (0, True)
 

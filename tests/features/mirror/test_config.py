@@ -3,17 +3,21 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from packaging.specifiers import SpecifierSet
 
 from dpip.base.errors import UsageError
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.filters import Required
 from dpip.simple.model import File, Project
 
-REQUIRED = [Required("django", ">=4,<5", root="django>=4,<5"), Required("flask", root="flask")]
+REQUIRED = [
+    Required("django", SpecifierSet(">=4,<5"), root="django>=4,<5"),
+    Required("flask", root="flask"),
+]
 
 
 def read(table: dict[str, Any]) -> Any:
-    return parse_config(table, lambda files: REQUIRED if files else ())
+    return parse_config(table, REQUIRED if table.get("requirements") else ())
 
 
 def test_complete_configuration() -> None:
@@ -27,10 +31,9 @@ def test_complete_configuration() -> None:
             "platforms": ["linux"],
             "latest": 2,
             "prereleases": False,
-            "metadata": {"license": "MIT*"},
         }
     )
-    assert selection.filters.names.allow == {"small-thing", "zope-*", "django", "flask"}
+    assert selection.allow == {"small-thing", "zope-*", "django", "flask"}
     assert selection.roots == ("Small_Thing", "django>=4,<5", "flask")
     assert selection.with_dependencies
     page = Project("django", tuple(File(f"django-{v}.tar.gz", "") for v in ("3.9", "4.0", "4.1")))
@@ -45,38 +48,18 @@ def test_a_size_may_have_a_unit(limit: int | str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("after", "kept"),
-    [
-        ("2026-01-02", True),
-        ("2026-01-02T03:04:05Z", True),
-        ("2026-01-02T03:04:06", False),
-        ("2026-01-02T05:04:05+02:00", True),
-        ("2026-01-02T02:04:06-01:00", False),
-        ("2026-01-03", False),
-    ],
-)
-@pytest.mark.parametrize("fraction", ["", ".678901"])
-def test_upload_times_are_normalized(after: str, kept: bool, fraction: str) -> None:
-    filters = read({"uploaded-after": after}).filters
-    made = f"2026-01-02T03:04:05{fraction}Z"
-    page = Project("p", (File("p-1.tar.gz", "u", {}, upload_time=made),))
-    assert (not filters.excludes(page)) == kept
-
-
-@pytest.mark.parametrize(
     "table",
     [
         {"colour": "red"},
         {"latest": "2"},
         {"latest": True},
         {"latest": 0},
-        {"regex": ["("]},
         {"versions": {"a": "=>1"}},
         {"pythons": ["three"]},
         {"allow": "flask"},
         {"allow": [""]},
         {"allow": []},
-        {"requirements": [], "regex": []},
+        {"requirements": []},
         {"allow": [5]},
         {"pythons": [3.10]},
         {"max-size": -5},
@@ -85,12 +68,6 @@ def test_upload_times_are_normalized(after: str, kept: bool, fraction: str) -> N
         {"max-size": "large"},
         {"max-size": True},
         {"uploaded-after": "yesterday"},
-        {"uploaded-before": "2026-13-01"},
-        {"metadata": {"licence": "MIT"}},
-        {"metadata": {"license": 7}},
-        {"metadata": {"license": []}},
-        {"metadata": {"license": [""]}},
-        {"metadata": {"requires-python": ">=3.8"}},
     ],
 )
 def test_errors_name_the_key(table: dict[str, Any]) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 from tests.node.nodes import AnyNode
-from tests.node.seeded import download, release, seeded
+from tests.node.seeded import seeded
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex
 from tests.waiting import until
@@ -79,7 +79,6 @@ def test_every_page_in_both_colors_and_widths(page: Page, office: Office) -> Non
         "/network",
     ):
         check(path)
-    check(page.locator("#peers a").last.get_attribute("href") or "")
     page.set_extra_http_headers({"X-Forwarded-For": "192.0.2.1"})
     check("/")
     assert errors == []
@@ -94,29 +93,18 @@ def test_search_and_copy_by_keyboard(page: Page, office: Office) -> None:
     page.keyboard.press("Enter")
     copied = until(lambda: page.evaluate("navigator.clipboard.readText()"))
     assert copied == f"uv pip install --default-index {office[0].url}/simple/ -r requirements.txt"
-    page.keyboard.type("/invoi")
-    expect(page.locator("#found .lead")).to_have_text("1 project on this node for “invoi”")
+    page.keyboard.type("/acme-b")
+    expect(page.locator("#found .lead")).to_have_text("1 project on this node for “acme-b”")
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     expect(page.locator("h1")).to_have_text("acme-billing 2.4.0")
-    expect(page.locator("#required-by")).to_contain_text("acme-shop")
-
-
-def test_the_overview_is_live_and_keeps_the_focus(page: Page, office: Office) -> None:
-    running, index = office
-    page.goto("/")
-    page.get_by_role("link", name="All packages").focus()
-    index.add("fresh", release("fresh", "1.0"))
-    download(running, index, "fresh")
-    expect(page.locator("#recent")).to_contain_text("fresh")
-    expect(page.get_by_role("link", name="All packages")).to_be_focused()
 
 
 def test_peers_and_mirror(page: Page) -> None:
     page.goto("/network")
-    expect(page.locator("#picture .peers")).to_contain_text("ci-runner-1")
-    page.locator("#picture .failing a circle").click()
-    expect(page.locator("h1")).to_have_text("lab-server")
+    peers = page.locator("#peers li")
+    expect(peers.filter(has_text="ci-runner-1")).to_contain_text("sharing")
+    expect(peers.filter(has_text="lab-server")).to_contain_text("failing")
     page.get_by_role("link", name="Mirror").click()
     expect(page.locator("main")).to_contain_text("7 of 8")
     expect(page.locator("main")).to_contain_text("upstream answered 503")

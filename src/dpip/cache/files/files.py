@@ -73,8 +73,8 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
-    Metadata = Awaitable[bytes | None]
-    ShareMetadata = Callable[[FileRecord, Callable[[], Metadata]], Metadata]
+    MetadataPeers = Callable[[FileRecord], Awaitable[bytes | None]]
+    """Returns the metadata file of a wheel from a peer, with the hash that is on its page."""
 
 
 log = logging.getLogger(__name__)
@@ -102,8 +102,7 @@ class Files:
         may_rebuild: Callable[[str], bool] = lambda _: True,
         on_use: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self.share_metadata: ShareMetadata = lambda _, download: download()
-        """Gets a metadata file from peers, or calls its second argument for it."""
+        self.metadata_peers: MetadataPeers | None = None
         self._archives = archives
         self._catalog = catalog
         self._downloader = downloader
@@ -435,34 +434,16 @@ class Files:
         return sent or stored_sidecar or await self._own_metadata(key, filename)
 
     async def _sent_metadata(self, record: FileRecord) -> bytes | None:
-        """Return the metadata file of a peer or the index, even a wrong one; None in an outage."""
-        sent: bytes | None = None
-
-        async def download() -> bytes | None:
-            nonlocal sent
-            try:
-                if not self._offline:
-                    sent = await self._upstream.read(metadata_url(record.url), MAX_METADATA)
-            except UpstreamUnavailable as error:
-                # A refused login is no outage. The tool must hear of it, and not get a stored copy.
-                if isinstance(error, AccessDenied):
-                    raise
-            # What is returned here is offered to peers, so it must be the right file.
-            if sent and _has_hash(sent, record.metadata_sha256):
-                return sent
+        """Return the metadata file of the index, even a wrong one; None in an outage."""
+        if self._offline:
             return None
-
-        verified = await self._from_peers_or(download, record)
-        return verified or sent
-
-    async def _from_peers_or(
-        self, download: Callable[[], Metadata], record: FileRecord
-    ) -> bytes | None:
-        """Return a metadata file from a peer, or else the result of `download`."""
-        if record.index_url != OWN_INDEX:
-            # As with archives, peers take no part in what comes from other indexes.
-            return await download()
-        return await self.share_metadata(record, download)
+        try:
+            return await self._upstream.read(metadata_url(record.url), MAX_METADATA)
+        except AccessDenied:
+            # A refused login is no outage. The tool must hear of it, and not get a stored copy.
+            raise
+        except UpstreamUnavailable:
+            return None
 
     async def _own_metadata(self, key: str, filename: str) -> bytes:
         """Return the metadata of the wheel itself, or the sidecar until the wheel is stored."""
@@ -555,7 +536,7 @@ class Files:
 
     async def _find_metadata(self, key: str, filename: str) -> bytes:
         try:
-            return await self._read_metadata(key, filename, lambda: self._record(key, filename))
+            return await self._read_metadata(key, filename)
         except NotAWheel:
             await self._withdraw_metadata(key, filename)
             raise
@@ -569,14 +550,15 @@ class Files:
         with contextlib.suppress(DiskFull, HomeNotWritable):
             await asyncio.wrap_future(self._catalog.correct_metadata(record, None))
 
-    async def metadata_of(self, record: FileRecord) -> bytes:
-        """Read and store the metadata of a file, even if no page lists it yet.
+    async def any_metadata(self, key: str, filename: str) -> bytes:
+        """Return the metadata of a listed wheel or source distribution.
 
         A source distribution is downloaded for this. Raises FileNotFound, NotAWheel and NotAnSdist.
         """
-        if record.filename.endswith(".whl"):
-            return await self._read_metadata(record.key, record.filename, lambda: record)
+        if filename.endswith(".whl"):
+            return await self.metadata(key, filename)
 
+        record = self._record(key, filename)
         whole = self.whole(record.key, record.filename)
         stored = whole.archive if whole else await self._rebuild(record)
         body = await asyncio.to_thread(
@@ -585,23 +567,11 @@ class Files:
         await self._store_metadata(record.key, body)
         return body
 
-    async def any_metadata(self, key: str, filename: str) -> bytes:
-        """Return the metadata of a listed wheel or source distribution."""
-        if filename.endswith(".whl"):
-            return await self.metadata(key, filename)
-        return await self.metadata_of(self._record(key, filename))
-
-    async def _read_metadata(
-        self, key: str, filename: str, record: Callable[[], FileRecord]
-    ) -> bytes:
-        """Return the metadata of a wheel, and store it.
-
-        `record` is called only if it is needed, because it raises for a stored wheel that no page
-        lists.
-        """
+    async def _read_metadata(self, key: str, filename: str) -> bytes:
+        """Return the metadata of a wheel, and store it. A stored wheel need not be on any page."""
         whole = self.whole(key, filename)
         if whole is None:
-            body = await self._fetch_metadata(record())
+            body = await self._fetch_metadata(self._record(key, filename))
             await self._store_metadata(key, body)
             return body
         stored = self._catalog.metadata(key)
@@ -610,14 +580,14 @@ class Files:
         except FileUnreadable:
             # If the wheel is in a bucket that is down, its index can stand in. The result is not
             # compared with the wheel, and so does not count as verified.
-            if whole.archive.path is not None or "://" not in record().url:
+            if whole.archive.path is not None or "://" not in self._record(key, filename).url:
                 raise
-            return stored or await self._fetch_metadata(record())
+            return stored or await self._fetch_metadata(self._record(key, filename))
         except NotAWheel:
             # The page promises a metadata file, and installers fail if it is missing.
             sidecar = stored or None
-            if sidecar is None and record().sidecar:
-                sidecar = await self._fetch_sidecar(record())
+            if sidecar is None and self._record(key, filename).sidecar:
+                sidecar = await self._fetch_sidecar(self._record(key, filename))
             if sidecar is None:
                 raise
             body = sidecar
@@ -626,7 +596,9 @@ class Files:
         elif stored != body:
             # Otherwise resolvers would go on choosing dependencies that the wheel does not have.
             log.warning("%s: the index serves other metadata than the wheel contains", filename)
-            await asyncio.wrap_future(self._catalog.correct_metadata(record(), body))
+            await asyncio.wrap_future(
+                self._catalog.correct_metadata(self._record(key, filename), body)
+            )
         self._mark_verified(key)
         return body
 
@@ -637,14 +609,13 @@ class Files:
             log.warning("metadata is forwarded without storing it: %s", error.message)
 
     async def _fetch_metadata(self, record: FileRecord) -> bytes:
-        """Try peers, the metadata file, range requests, and then the whole wheel."""
-
-        async def download() -> bytes | None:
-            if self._offline or not record.sidecar:
-                return None
-            return await self._fetch_sidecar(record)
-
-        body = await self._from_peers_or(download, record)
+        """Try the metadata file, peers, range requests, and then the whole wheel."""
+        body = None
+        if record.sidecar and not self._offline:
+            body = await self._fetch_sidecar(record)
+        # As with archives, peers take no part in what comes from other indexes.
+        if body is None and self.metadata_peers is not None and record.index_url == OWN_INDEX:
+            body = await self.metadata_peers(record)
         if body is not None:
             return body
         if self._offline:

@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
@@ -93,10 +92,8 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
     for flag, metavar, what in (
         ("--allow", "NAME", "Include this project, or all that match a shell pattern"),
         ("--deny", "NAME", "Exclude this project, or all that match a shell pattern"),
-        ("--regex", "REGEX", "Include projects whose whole name matches"),
         ("--python", "VERSION", "Include files that this Python can install, such as 3.12"),
         ("--platform", "NAME", "Include wheels for linux, macos, windows, or a tag pattern"),
-        ("--status", "STATUS", "Include projects with this status, such as active"),
     ):
         init.add_argument(
             flag, action="append", default=[], metavar=metavar, help=f"{what}; repeatable"
@@ -116,25 +113,12 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
     )
     init.add_argument("--no-deps", action="store_true", help="Exclude dependencies")
     init.add_argument(
-        "--metadata",
-        action="append",
-        default=[],
-        metavar="FIELD=PATTERN",
-        help='Include releases by metadata, such as "license=MIT*"; FIELD=!PATTERN excludes them',
-    )
-    init.add_argument(
         "--latest", type=int, metavar="N", help="Include only the newest N releases of a project"
     )
     init.add_argument("--no-prereleases", action="store_true", help="Exclude pre-releases")
     init.add_argument("--no-sdists", action="store_true", help="Exclude source distributions")
     init.add_argument(
         "--max-size", type=size, metavar="SIZE", help="Exclude larger files, such as 500MB"
-    )
-    init.add_argument(
-        "--uploaded-after", metavar="TIME", help="Exclude older files (ISO 8601, UTC)"
-    )
-    init.add_argument(
-        "--uploaded-before", metavar="TIME", help="Exclude newer files (ISO 8601, UTC)"
     )
 
 
@@ -153,17 +137,12 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     table: dict[str, Any] = {
         "allow": args.allow,
         "deny": args.deny,
-        "regex": args.regex,
         "requirements": [_absolute(path) for path in args.requirements],
         "with-dependencies": bool(args.with_dependencies or args.requirements) and not args.no_deps,
         "latest": args.latest,
         "pythons": args.python,
         "platforms": args.platform,
-        "status": args.status,
         "max-size": args.max_size,
-        "uploaded-after": args.uploaded_after,
-        "uploaded-before": args.uploaded_before,
-        "metadata": _by_field(args.metadata),
         "publish": args.publish,
     }
     # A zero stays, so that it is refused.
@@ -184,7 +163,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
                 f"warning: the requirements name the index {url}, but a mirror takes all packages"
                 " from its upstream; choose that with --index-url\n"
             )
-    if not (args.allow or args.regex or args.requirements):
+    if not (args.allow or args.requirements):
         sys.stderr.write(
             "warning: this mirrors every project, which is many terabytes for the public index;"
             " choose projects with --allow or --requirements\n"
@@ -192,19 +171,6 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     sys.stdout.write(f"{path}\n")
     print_summary("Wrote the rules of the mirror; `dpip mirror sync` fills it")
     return 0
-
-
-def _by_field(given: list[str]) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
-    for text in given:
-        field, equals, pattern = text.partition("=")
-        if not equals:
-            raise UsageError(
-                f"invalid value for --metadata: {text!r}",
-                hint="use FIELD=PATTERN, such as license=MIT*",
-            )
-        found.setdefault(field, []).append(pattern)
-    return found
 
 
 def _absolute(path: str) -> str:
@@ -274,13 +240,21 @@ def _status(config: Settings, *, as_json: bool) -> int:
     with Databases(config.home) as databases:
         catalog = databases.catalog
         covered = queue.coverage(catalog)
-        failing = queue.failing(catalog, SHOWN)
-        missing = queue.missing(catalog, SHOWN)
+        failing = queue.SyncQueue(catalog).failing(SHOWN)
+        missing = catalog.missing_files(SHOWN)
     answer = _answer(covered) | {
         "failing_projects": [
             {"name": one.name, "failures": one.failures, "problem": one.problem} for one in failing
         ],
-        "missing_files": [asdict(one) for one in missing],
+        "missing_files": [
+            {
+                "project": one.project,
+                "filename": one.filename,
+                "sha256": one.sha256,
+                "size": one.size,
+            }
+            for one in missing
+        ],
     }
     lines = [*_lines(covered)]
     _add_head(config, answer, lines)

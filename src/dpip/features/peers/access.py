@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
@@ -15,16 +14,20 @@ from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.content_store import rebuild_archive
 
 if TYPE_CHECKING:
-    from dpip.features.peers.transfer.server import KnowsKey
+    from collections.abc import Callable
+
     from dpip.ipfs import CID
     from dpip.ipfs.archive import StoredArchive
     from dpip.node.core import NodeCore
     from dpip.node.rules import ReleaseRules
     from dpip.store.catalog.file_records import FileRecord
 
+    KnowsKey = Callable[[str], bool]
+    """Returns whether the caller has proven that it knows the whole key of a file."""
+
 
 class PeerAccess:
-    """The `SharingRules` and the `SharedArchives` of a node.
+    """Decides what peers are asked for, and finds what they may have by the start of its hash.
 
     Two kinds of file are shared: those on upstream's pages, and those at public URLs.
     """
@@ -39,10 +42,6 @@ class PeerAccess:
         """Return whether peers may know of a file."""
         index = self._index
         return not (index.is_private(record.project) or index.private_files.is_private(record.key))
-
-    async def shares_page(self, project: str) -> bool:
-        """Return whether a peer may have upstream's page of a project."""
-        return not self._index.is_private(project) and not self._index.is_restricted()
 
     async def shares_file(self, key: str, filename: str) -> bool:
         """Return whether a peer may have a stored or listed file."""
@@ -92,19 +91,18 @@ class PeerAccess:
                 return archive.sha256, archive.size
         return None
 
-    async def metadata(self, prefix: str, knows: KnowsKey) -> bytes | None:
-        """Return the metadata file of a wheel, if it has the hash that is on the page."""
-        if (record := await self._listed(prefix, knows)) is None:
-            return None
-        body = self._stored.catalog.metadata(record.key)
-        if body is None and (
-            wheel := self._stored.contents.files.find(record.key, record.filename)
-        ):
-            with contextlib.suppress(DpipError):
-                body = await asyncio.to_thread(read_wheel_metadata, record.filename, wheel)
-        # Otherwise the peer would take this node for a liar.
-        is_right = body is not None and hashlib.sha256(body).hexdigest() == record.metadata_sha256
-        return body if is_right else None
+    async def metadata(self, prefix: str, knows: KnowsKey) -> bytes:
+        """Return the metadata file of a shared wheel; nothing if it would have to be fetched."""
+        catalog, archives = self._stored.catalog, self._stored.contents.files
+        for record in await asyncio.to_thread(catalog.files_with_prefix, prefix):
+            if not (knows(record.key) and await self.shares_file(record.key, record.filename)):
+                continue
+            if body := catalog.metadata(record.key):
+                return body
+            if wheel := archives.find(record.key, record.filename):
+                with contextlib.suppress(DpipError):
+                    return await asyncio.to_thread(read_wheel_metadata, record.filename, wheel)
+        return b""
 
     async def siblings(self, prefix: str, knows: KnowsKey) -> list[str]:
         """Return the hashes of the public archives of the project that lists a file."""
@@ -124,13 +122,6 @@ class PeerAccess:
                 return ""
         files = await asyncio.to_thread(catalog.for_index(index_url).files_with_key, sha256)
         return next((file.filename for file in files if self.is_public(file)), "")
-
-    async def _listed(self, prefix: str, knows: KnowsKey) -> FileRecord | None:
-        for record in await asyncio.to_thread(self._stored.catalog.files_with_prefix, prefix):
-            key = record.key
-            if knows(key) and await self.shares_file(key, record.filename):
-                return record
-        return None
 
     async def open(self, sha256: str) -> StoredArchive | None:
         """Return an archive that `find` has returned, rebuilt from chunks if necessary."""

@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, Any
 from prometheus_client.core import GaugeMetricFamily
 
 from dpip.features.peers.access import PeerAccess
-from dpip.features.peers.configuration import peer_config
+from dpip.features.peers.configuration import check_settings
 from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiNode
 from dpip.features.peers.network import PeerNetwork
-from dpip.features.peers.news.database import PeerDatabase
-from dpip.features.peers.news.trust import Trust
+from dpip.features.peers.news.trust import key_hashes
 from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.peers.transfer.exchange import PeerExchange
@@ -24,11 +23,10 @@ from dpip.node.access.policy import Access, Route
 from dpip.node.monitoring.refusals import Explainer, Refusal
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
-from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, cluster_sender, forget_senders
+from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders
 from koinode.signing import key_id
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
     from concurrent.futures import Future
 
     from prometheus_client import Metric
@@ -36,7 +34,6 @@ if TYPE_CHECKING:
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.features.peers.news.index_heads import IndexHeads
     from dpip.features.peers.peer import PeerStatus
-    from dpip.ipfs.unixfs import Extent
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
     from dpip.node.extensions import LiveSettings
@@ -50,7 +47,7 @@ def peer_graph(settings: Settings, koi: KoiConnection) -> PeerGraph:
     return PeerGraph(
         koi.get_node,
         settings.peer_networks,
-        is_trusted=Trust.from_settings(settings.trusted_nodes).trusts,
+        trusted=key_hashes(settings.trusted_nodes),
         contact_timeout=settings.timeouts.first_contact if settings.first_contact else 0,
     )
 
@@ -60,7 +57,7 @@ class PeersService(Service, Explainer):
 
     The keyword arguments are what other features tell peers or take from them: `rules` say which
     files are blocked, and `verdicts` handles news of blocks. `heads` are those of published
-    indexes, and `leaves` returns the leaves of a file's CID if such an index has the file.
+    indexes.
     """
 
     def __init__(
@@ -72,49 +69,28 @@ class PeersService(Service, Explainer):
         rules: ReleaseRules,
         verdicts: KnowledgeHandler,
         heads: IndexHeads,
-        leaves: Callable[[str], Awaitable[list[Extent]]],
     ) -> None:
         settings, stored = core.settings, core.stored
         self._core = core
-        self._config = peer_config(settings, core.index, stored.state, heads)
-        self._cluster_secret = settings.cluster_secret
+        check_settings(settings)
+        self.koi_node = KoiNode(core, koi, heads, verdicts)
         # The settings may have changed since the last run. A full disk must not stop the node.
         self._forget_untrusted().exception()
         self.network = PeerNetwork(graph, settings.timeouts)
         self._recipes = Recipes(stored.leaves, core.access.public_blocks.has)
         shared = PeerAccess(core, rules)
-        self.exchange = PeerExchange(
-            self.network,
-            shared,
-            self._recipes,
-            traffic=core.traffic,
-            folder=stored.home.fleet,
-            leaves=leaves,
-        )
+        self.exchange = PeerExchange(self.network, shared, self._recipes, traffic=core.traffic)
         self.file_names = PeerFileNames(self.network, core.defaults)
         server = PeerServer(self.network, self.exchange.contents, shared, self._recipes)
         self.port = PeerPort(settings, self.network, server.on_peer_port)
-        self.koi_node = KoiNode(
-            self._config,
-            PeerDatabase(stored.home.peer_database),
-            koi,
-            catalog=stored.catalog,
-            pages=core.pages.upstream,
-            verdicts=verdicts,
-            has_token=core.access.readers.has_valid_token,
-            timeouts=settings.timeouts,
-        )
+
         self.routes = [
             Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: self.koi_node.answer),
             Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: server.answer),
         ]
-        self.live_settings: LiveSettings = {LIVE_SETTINGS: self.apply_settings}
+        self.live_settings: LiveSettings = {LIVE_SETTINGS: self.port.apply}
         self.questions: Operations = {"key": self.key}
-        self.changes: Operations = {
-            "add_peer": self.add_peer,
-            "remove_peer": self.remove_peer,
-            "forget_object": self.forget_object,
-        }
+        self.changes: Operations = {"add_peer": self.add_peer, "remove_peer": self.remove_peer}
 
     def start(self, url: str) -> None:
         """Start looking for peers, and join the KOI network."""
@@ -134,23 +110,14 @@ class PeersService(Service, Explainer):
         self._recipes.close()
         await asyncio.to_thread(self.koi_node.close)
 
-    # Trust
-
-    def apply_settings(self, settings: Settings) -> None:
-        """Look for peers again, after one of `LIVE_SETTINGS` has changed."""
-        self.port.apply(settings)
-        self._cluster_secret = settings.cluster_secret
-        self._forget_untrusted()
-
     def _forget_untrusted(self) -> Future[None]:
-        """Delete the pages from a former cluster, and from peers that are no longer trusted."""
-        cluster = cluster_sender(self._cluster_secret) if self._cluster_secret else None
+        """Delete the pages from peers that are no longer trusted."""
 
         def is_trusted(sender: str) -> bool:
             if sender.startswith(PEER_SENDER):
-                return self._config.trust.still_trusts(sender.removeprefix(PEER_SENDER))
+                return self.koi_node.trust.still_trusts(sender.removeprefix(PEER_SENDER))
             # The team decides about the pages from its node.
-            return sender == cluster or sender.startswith(TEAM_SENDER)
+            return sender.startswith(TEAM_SENDER)
 
         return forget_senders(self._core.stored.catalog, is_trusted)
 
@@ -169,10 +136,6 @@ class PeersService(Service, Explainer):
         rid = await asyncio.to_thread((await self.koi_node.commands()).remove, argument)
         await asyncio.wrap_future(self._forget_untrusted())
         return rid
-
-    async def forget_object(self, argument: str) -> str:
-        """Delete an object of the KOI network, here and from all peers."""
-        return await asyncio.to_thread((await self.koi_node.commands()).forget, argument)
 
     # Reports
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import lru_cache, partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
@@ -21,33 +21,34 @@ from dpip.features.mirror.sync import queue
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.overview import about_members
 from dpip.features.team.status import rules_age
-from dpip.features.web.display import plot_week
-from dpip.features.web.network import PeerView, arrange, read_peers
-from dpip.features.web.readme import ReadmeRenderer
 from dpip.features.web.releases import ReleaseReader
-from dpip.features.web.search import SearchIndex
 from dpip.features.web.visitors import may_describe
-from dpip.home import Home
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.routing import project_of, uploads_of
 from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Iterator
 
     from dpip.base.http.public_hosts import PublicHosts
-    from dpip.features.web.search import IsVisible
-    from dpip.features.web.site import WebSite
+    from dpip.features.guard.service import GuardService
+    from dpip.features.peers.service import PeersService
+    from dpip.features.team.service import TeamService
     from dpip.features.web.visitors import Visitor
+    from dpip.node.core import NodeCore
     from dpip.simple.model import File
 
-log = logging.getLogger(__name__)
 T = TypeVar("T")
 View = tuple[str, dict[str, Any]]
 """The name of a template, and its values."""
 PAGE_SIZE = 40
 MAX_QUERY = 100
+_NAMES = (
+    "SELECT name, source FROM projects WHERE index_url='' AND name>=? AND name<? AND NOT absent"
+    " ORDER BY name LIMIT 1000"
+)
+"""All characters of project names sort between "!" and "~"."""
 MAX_ROWS = 500
 """Members, or rules of one kind, on the page about the team."""
 COUNT_PAUSE = 50
@@ -57,15 +58,16 @@ COUNT_PAUSE = 50
 class Views:
     """Collects the values of the pages."""
 
-    def __init__(self, site: WebSite) -> None:
-        self._site = site
-        self._catalog = site.stored.catalog
-        self._releases = ReleaseReader(site.stored, partial(may_describe, site.index))
-        self._search = SearchIndex(self._catalog, self._releases.read)
-        self._timeouts = site.settings.timeouts
-        self._readmes = ReadmeRenderer(self._timeouts.web_readme)
+    def __init__(
+        self, core: NodeCore, guard: GuardService, peers: PeersService, team: TeamService
+    ) -> None:
+        self._core = core
+        self._guard = guard
+        self._peers = peers
+        self._team = team
+        self._catalog = core.stored.catalog
+        self._releases = ReleaseReader(core.stored, partial(may_describe, core.index))
         self._thread = ThreadPoolExecutor(1, "web")
-        self._indexing: asyncio.Task[None] | None = None
         self._coverage: tuple[float, queue.Coverage] | None = None
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
@@ -73,122 +75,102 @@ class Views:
         return await asyncio.wrap_future(self._thread.submit(work, *arguments))
 
     async def aclose(self) -> None:
-        """Stop indexing, and delete the search index."""
-        if self._indexing is not None:
-            self._indexing.cancel()
-        await self.run(self._search.close)
-        self._thread.shutdown()
+        """Wait for the work that still reads the catalog."""
+        await asyncio.to_thread(self._thread.shutdown)
 
     async def overview(self, visitor: Visitor, url: str) -> View:
         """Show health and how to use the node; to readers also its activity."""
-        site = self._site
-        health = await site.readiness.describe(detailed=visitor.is_owner)
+        core = self._core
+        health = await core.readiness.describe(detailed=visitor.is_owner)
         problems = health.get("problems", [])
         values = {"problems": problems, **_address(url)}
-        values["uv_files"] = await self.run(_uv_files, url, site.defaults.public_hosts)
+        values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)
         values["first_uv"] = FIRST_UV_TEXT
         if visitor.is_reader:
-            recent, alarms, members = [], [], []
-            team = site.team.membership.describe() if site.team.membership else None
+            alarms, members = [], []
+            team = self._team.membership.describe() if self._team.membership else None
             # The page must also open on a damaged home: it says what is wrong.
             with suppress(DpipError):
-                alarms = await self.run(site.guard.watch.alarms)
+                alarms = await self.run(self._guard.watch.alarms)
             with suppress(DpipError):
-                members = await site.team.listed_members()
-            with suppress(DpipError):
-                await self._update_index(self._timeouts.web_search / 20)
-                recent = await self.run(self._search.recent, self._visible(visitor), 6)
+                members = await self._team.listed_members()
             values |= {
-                "recent": recent,
                 "alarms": alarms,
                 "team": team and {**team, "rules": rules_age(team)},
                 "members": sum(member.is_invited for member in members),
                 "about_members": about_members(members),
-                "week": plot_week(site.traffic.hours, time.time()),
-                "savings": site.traffic.summary(time.time()),
+                "month": core.traffic.this_month(time.time()),
+                "savings": core.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
-                "store": await self.run(site.maintenance.use),
-                "peers": await self._peers(),
+                "store": await self.run(core.maintenance.use),
+                "peers": self._peers.report(),
             }
         return "overview", values
 
     async def uv_file(self, url: str, name: str) -> bytes:
         """Return one of the two files with which uv uses this node, for image builds."""
-        if not (found := await self.run(_uv_files, url, self._site.defaults.public_hosts)):
+        if not (found := await self.run(_uv_files, url, self._core.defaults.public_hosts)):
             raise FileNotFound("this node has no pip, so it does not know the public index")
         return f"{found[name]}\n".encode()
 
-    async def search(self, visitor: Visitor, text: str, page: str) -> View:
-        """Show the projects that match a text; all of them without one."""
+    async def search(self, visitor: Visitor, text: str, start: str) -> View:
+        """Show the projects whose names begin with a text, from the name `start` on."""
         text = text[:MAX_QUERY].strip()
-        number = max(1, int(page[:4])) if page.isdecimal() else 1
-        is_complete = await self._update_index(self._timeouts.web_search)
-        found = await self.run(
-            self._search.find, self._visible(visitor), text, PAGE_SIZE + 1, (number - 1) * PAGE_SIZE
-        )
-        return "search", {
-            "query": text,
-            "results": found[:PAGE_SIZE],
-            "page": number,
-            "has_more": len(found) > PAGE_SIZE,
-            "is_complete": is_complete,
-        }
+        found = self._projects(visitor, normalize(text), start)
+        results = await self.run(lambda: list(islice(found, PAGE_SIZE + 1)))
+        following = results.pop()[0] if len(results) > PAGE_SIZE else ""
+        return "search", {"query": text, "results": results, "following": following}
+
+    def _projects(self, visitor: Visitor, prefix: str, start: str) -> Iterator[tuple[str, str]]:
+        """Yield name and source of the visible projects with a prefix, in order. Blocks."""
+        routes = self._core.index.routes()
+        # A mirror has too many names to look for a text inside each of them.
+        while rows := self._catalog.read(_NAMES, max(prefix, start), prefix + "~"):
+            for name, source in rows:
+                # Uploads beside upstream's files are found by the page of their project.
+                if name == project_of(name) and visitor.may_see(routes, name, source):
+                    yield name, source
+            start = name + "!"
 
     async def project(self, visitor: Visitor, url: str, name: str, version: str = "") -> View:
         """Show a release. A hidden project is answered like one that is not stored."""
-        name, visible = project_of(normalize(name)), self._visible(visitor)
-        release = None
+        name, release = project_of(normalize(name)), None
         # An extended project may have nothing but uploads here, or this version only among them.
-        for page in (name, uploads_of(name)):
-            record = await self.run(self._catalog.page_record, page)
-            if release is None and record is not None and visible(page, record.source):
+        for page in await self.run(self._visible, visitor, [name, uploads_of(name)]):
+            if release is None:
                 release = await self.run(self._releases.read, page, version)
         if release is None:
             raise ProjectNotFound(
                 f"this node does not have {name} {version}"[:200].strip(),
                 hint="a project appears here after its first install through the node",
             )
-        readme, is_complete = await asyncio.gather(
-            self._readmes.render(release.readme, release.readme_type),
-            self._update_index(self._timeouts.web_search / 5),
-        )
-        notices = await self.run(self._site.guard.guard.notices, name)
+        notices = await self.run(self._guard.guard.notices, name)
         needs = [need.name for need in release.needs]
         return "project", {
             "release": release,
-            "readme": readme,
-            "is_complete": is_complete,
             "warnings": release.warnings,
             "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
             "withheld": {one.version: one.kind for one in notices if one.kind in WITHHELD},
             "uploads": await self.run(self._uploads, name) if visitor.is_reader else [],
             "publishers": await self.run(self._releases.publishers, release),
-            "known": await self.run(self._search.known, visible, needs),
-            "needed_by": await self.run(self._search.needed_by, visible, name, PAGE_SIZE),
+            "known": await self.run(self._visible, visitor, needs),
             **_address(url),
         }
 
-    async def network(self, visitor: Visitor, key: str = "") -> View:
-        """Show all peers, or one."""
+    async def network(self, visitor: Visitor) -> View:
+        """Show upstream and the peers, those first that have sent most."""
         visitor.require_reader()
-        peers, site = await self._peers(), self._site
-        if key:
-            for peer in peers:
-                if peer.key == key:
-                    return "peer", {"peer": peer}
-            raise FileNotFound("this node does not know that peer")
+        upstream = self._core.index.upstream
         return "network", {
-            "peers": peers,
-            "picture": arrange(peers),
-            "upstream": site.index.upstream.url if visitor.is_owner else "",
-            "upstream_fails": site.index.upstream.health.failure is not None,
-            "week": plot_week(site.traffic.hours, time.time()),
+            "peers": sorted(self._peers.report(), key=lambda peer: -peer.size),
+            "upstream": upstream.url if visitor.is_owner else "",
+            "upstream_fails": upstream.health.failure is not None,
         }
 
     async def team(self, visitor: Visitor) -> View:
         """Show the members of this node, the team that it has joined, and all rules."""
         visitor.require_reader()
-        team = await self._site.team.overview()
+        team = await self._team.overview()
         age = rules_age(team.member_of) if team.member_of else ""
         return "team", {"team": team, "rules_age": age, "most": MAX_ROWS}
 
@@ -198,41 +180,30 @@ class Views:
         return "mirror", await self.run(self._mirror)
 
     def _mirror(self) -> dict[str, Any]:
-        if not Home(self._site.settings.home).mirror_config.exists():
+        if not self._core.stored.home.mirror_config.exists():
             return {"coverage": None}
         began = time.monotonic()
         if self._coverage is None or self._coverage[0] < began:
             counted = queue.coverage(self._catalog)
             self._coverage = began + (time.monotonic() - began) * COUNT_PAUSE, counted
-        return {"coverage": self._coverage[1], "failing": queue.failing(self._catalog, PAGE_SIZE)}
-
-    async def _peers(self) -> list[PeerView]:
-        return await self.run(read_peers, self._site.settings, self._site.peers.report())
+        failing = queue.SyncQueue(self._catalog).failing(PAGE_SIZE)
+        return {"coverage": self._coverage[1], "failing": failing}
 
     def _uploads(self, name: str) -> list[tuple[File, str]]:
         """Return the files that stand beside upstream's, each with its uploader, if known."""
-        if not self._site.index.routes().extends(name):
+        if not self._core.index.routes().extends(name):
             return []
         page = self._catalog.project(uploads_of(name))
-        uploaders = PrivatePackages(self._site.stored.state).uploaders()
+        uploaders = PrivatePackages(self._core.stored.state).uploaders()
         return [(file, uploaders.get(file.filename, "")) for file in (page.files if page else ())]
 
-    def _visible(self, visitor: Visitor) -> IsVisible:
-        return partial(visitor.may_see, self._site.index.routes())
-
-    async def _update_index(self, max_wait: float) -> bool:
-        """Return whether the search index became current in time. If not, the work goes on."""
-        if self._indexing is None or self._indexing.done():
-            self._indexing = asyncio.create_task(self._index_changes())
-        done, _ = await asyncio.wait([self._indexing], timeout=max_wait)
-        return bool(done)
-
-    async def _index_changes(self) -> None:
-        try:
-            while await self.run(self._search.update):
-                pass
-        except DpipError as error:
-            log.warning("cannot update the search index: %s", error.message)
+    def _visible(self, visitor: Visitor, names: Iterable[str]) -> list[str]:
+        """Return those of the names that have a page which the visitor may see."""
+        routes = self._core.index.routes()
+        stored = (
+            page for page in map(self._catalog.page_record, names) if page and not page.absent
+        )
+        return [page.name for page in stored if visitor.may_see(routes, page.name, page.source)]
 
 
 @lru_cache(maxsize=8)

@@ -43,7 +43,7 @@ class DirectUrls:
     def __init__(self, core: NodeCore, connections: ToolConnections) -> None:
         self._index = core.index
         self._catalog = core.stored.catalog
-        self._nearest = core.pages.nearest
+        self._pages = core.pages
         self._connections = connections
 
     async def usable_copy(self, request: ToolRequest) -> UsableCopy | None:
@@ -102,4 +102,4 @@ class DirectUrls:
             return True
         # It is still arriving: from its URL, unless the node has a team or peers.
         has_team = any(source.url for source in self._index.named_sources.values())
-        return has_team or await self._nearest.has_peers()
+        return has_team or await self._pages.has_peers()

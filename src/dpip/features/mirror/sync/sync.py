@@ -24,9 +24,10 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.storing import store_page
-from dpip.features.mirror.rules.filtered_source import FilteredPages
+from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
-from dpip.features.mirror.sync.plan import SyncPlanner
+from dpip.features.mirror.sync.plan import apply_changed_rules, mirrored_projects, queue_changes
+from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
@@ -39,11 +40,8 @@ if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.protocols import PageFetcher
-    from dpip.features.mirror.rules.read_metadata import MetadataFilter
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
-    from dpip.features.mirror.sync.plan import FindChangelog
-    from dpip.features.mirror.sync.queue import SyncQueue
     from dpip.ipfs.archive import ArchiveStore
     from dpip.simple.client import Fetched
     from dpip.store.catalog.catalog import Catalog
@@ -69,11 +67,9 @@ class SyncLimits:
 class SyncRound:
     """Progress of a sync; `bytes` is the size of downloaded files.
 
-    `from_peers` counts files that came from peers, `bytes_saved` the traffic saved by that. `read`
-    is how changes were found: changelog, project list, or pages.
+    `from_peers` counts files that came from peers, `bytes_saved` the traffic saved by that.
     """
 
-    read: str = ""
     planned: int = 0
     done: int = 0
     failed: int = 0
@@ -88,9 +84,7 @@ class SyncRound:
 class Sync:
     """Syncs with one upstream. `now` returns seconds since the epoch.
 
-    `rules` is the fingerprint of the scope. `is_own` returns whether a project may come from this
-    upstream (private ones may not). `metadata_filter` applies metadata rules. `changelog` finds
-    upstream's changelog.
+    `is_own` returns whether a project may come from this upstream (private ones may not).
 
     `origin` is the index itself, without peers and followed indexes. A stored file that is
     `owner_only` joins the mirror only if that index sends it again, because a public page can list
@@ -102,41 +96,29 @@ class Sync:
         *,
         upstream: PageFetcher,
         scope: MirrorScope,
-        rules: str,
         is_own: Callable[[str], bool],
         catalog: Catalog,
-        queue: SyncQueue,
         archives: ArchiveStore,
         downloader: Downloader,
-        metadata_filter: MetadataFilter,
         now: Callable[[], float],
-        changelog: FindChangelog | None = None,
         limits: SyncLimits | None = None,
         owner_only: Container[str] = (),
         origin: ConfiguredIndex | None = None,
     ) -> None:
         self._owner_only = owner_only
         self._origin = origin
-        self._upstream = FilteredPages(upstream, lambda: scope, catalog, metadata_filter)
+        self._scope = scope
+        self._is_own = is_own
+        self._unfiltered = upstream
+        self._upstream = MirroredPages(upstream, lambda: scope, catalog)
         self._catalog = catalog
-        self._queue = queue
+        self._queue = SyncQueue(catalog)
         self._archives = archives
         self._downloader = downloader
         self._now = now
         self._limits = limits or SyncLimits()
         # For all projects together: one alone may have thousands of files.
         self._files = asyncio.Semaphore(self._limits.workers)
-        self._planner = SyncPlanner(
-            upstream=upstream,
-            changelog=changelog,
-            scope=scope,
-            rules=rules,
-            is_own=is_own,
-            catalog=catalog,
-            queue=queue,
-            now=now,
-            recheck=self._limits.recheck,
-        )
         self.round = SyncRound()
 
     async def run(self) -> SyncRound:
@@ -149,7 +131,9 @@ class Sync:
 
     async def plan(self) -> None:
         """Queue projects that changed upstream, or because of new rules."""
-        self.round.read = await self._planner.run()
+        await apply_changed_rules(self._catalog, self._scope, self._now())
+        projects = mirrored_projects(self._unfiltered, self._scope, self._is_own)
+        await queue_changes(self._catalog, projects, now=self._now(), recheck=self._limits.recheck)
         self.round.planned = self._queue.counts()["due"]
 
     # Working

@@ -1,8 +1,7 @@
 """`dpip store verify`: check stored packages for damage, and repair them.
 
-Reads the catalog, the blocks and the archives of all indexes. With `--upstream` it also lists
-missing, additional, different and yanked files. With `--index`, a published index is compared with
-upstream instead of this home.
+Reads the catalog, the blocks and the archives of all indexes. With `--index`, a published index
+is compared with upstream instead.
 
 The exit code is 1 if something is wrong and was not repaired, and 9 if nothing is, but something
 could not be checked.
@@ -27,7 +26,6 @@ from dpip.simple.names import normalize
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.simple.provenance import VerificationResult
     from dpip.store.scan import Report
 
 
@@ -45,7 +43,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--repair", action="store_true", help="Restore damaged files, or have them downloaded again"
     )
     parser.add_argument("--quick", action="store_true", help="Check only names and sizes")
-    parser.add_argument("--upstream", action="store_true", help="Also compare pages with upstream")
     parser.add_argument(
         "--index",
         metavar="INDEX",
@@ -60,16 +57,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--offline", action="store_true", default=None, help="Do not contact upstream"
     )
-    parser.add_argument(
-        "--provenance", action="store_true", help="Also verify attestations (PEP 740)"
-    )
-    parser.add_argument(
-        "--publisher",
-        action="append",
-        default=[],
-        metavar="URL",
-        help="Fail unless this repository (or e-mail address) published every file; repeatable",
-    )
     add_json(parser)
 
 
@@ -77,15 +64,11 @@ def run(args: argparse.Namespace) -> int:
     """Run the checks; returns the exit code."""
     flags = {"home": args.home, "index_url": args.index_url, "offline": args.offline}
     config = settings.load(flags)
-    args.provenance |= bool(args.publisher)
     _check_options(args, offline=config.offline)
     options = verification.Options(
         names=tuple(dict.fromkeys(map(normalize, args.names))),
         quick=args.quick,
         repair=args.repair,
-        upstream=args.upstream,
-        provenance=args.provenance,
-        publishers=tuple(one.rstrip("/") for one in args.publisher),
     )
     lines = []
     report: Report
@@ -115,38 +98,30 @@ def run(args: argparse.Namespace) -> int:
     for problem in report.problems:
         sys.stderr.write(f"warning: {problem}\n")
     if report.archives or report.blocks or report.projects or report.findings:
-        lines += _lines(report, with_provenance=args.provenance)
+        lines += _lines(report)
     else:
         place = args.index or config.home
         sys.stderr.write(f"warning: nothing was checked: found no packages in {place}\n")
     print_result(asdict(report), *lines, as_json=args.json, is_prose=True)
-    failed = any(one.problems for one in report.attested.values())
-    if failed or not all(one.repaired for one in report.findings):
+    if not all(one.repaired for one in report.findings):
         return 1
     return UNCHECKED if report.problems else 0
 
 
 def _check_options(args: argparse.Namespace, *, offline: bool) -> None:
     if args.index is not None:
-        for name in ("repair", "quick", "provenance"):
+        for name in ("repair", "quick"):
             if getattr(args, name):
                 raise UsageError(f"--index cannot be used with --{name}")
     elif args.complete:
         raise UsageError("--complete requires --index")
-    if offline and (args.upstream or args.index is not None):
+    if offline and args.index is not None:
         hint = "leave out --offline, or set DPIP_OFFLINE=false for this command"
         raise UsageError("cannot compare with upstream offline", hint=hint)
 
 
-def _lines(report: Report, *, with_provenance: bool) -> list[str]:
+def _lines(report: Report) -> list[str]:
     lines = list(map(str, report.findings))
-    lines += [f"provenance: {name}: {_outcome(one)}" for name, one in report.attested.items()]
-    if with_provenance:
-        found = report.attested.values()
-        failed = sum(bool(one.problems) for one in found)
-        without = sum(not one.problems and not one.attestations for one in found)
-        verified = len(found) - failed - without
-        lines.append(f"provenance: {verified} verified, {failed} failed, {without} not attested")
     hashed = format_size(report.size) if report.hashed else "names and sizes only"
     parts = [
         (report.archives, "stored file", f" ({hashed})"),
@@ -158,11 +133,3 @@ def _lines(report: Report, *, with_provenance: bool) -> list[str]:
     result = counted(len(report.findings), "error") if report.findings else "no errors"
     result += f", {repaired:,} repaired" if repaired else ""
     return [*lines, f"Checked {checked or 'the home'}: {result}"]
-
-
-def _outcome(one: VerificationResult) -> str:
-    if one.problems:
-        return f"FAILED: {'; '.join(one.problems)}"
-    if not one.attestations:
-        return "no attestations"
-    return f"verified, published by {', '.join(one.publishers)}"

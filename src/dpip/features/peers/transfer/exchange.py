@@ -1,12 +1,11 @@
 """What this node gets from peers, and keeps ready for them.
 
-Files are passed on while they arrive, and later from the store. Pages and metadata files, here
-called documents, are passed on whole, from a folder with the latest ones as upstream sent them.
+Files are passed on while they arrive, and later from the store.
 
 This module decides whether peers are asked at all (`PeerExchange.open`). `follow.py` chooses the
 peer and reads from it, and `server.py` is the other side.
 
-Content is entered in `PeerExchange.contents` before this node has a byte of it. When ten machines
+A file is entered in `PeerExchange.contents` before this node has a byte of it. When ten machines
 begin the same install, each can thus see that the others want the file too, and all but one wait in
 place of asking upstream.
 """
@@ -14,118 +13,50 @@ place of asking upstream.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import secrets
-import shutil
+import hashlib
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
-from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.cache.files.sources import BlobReader
 from dpip.cache.files.traffic import MissReason
 from dpip.features.peers.client import ContentKey
 from dpip.features.peers.peer import PeerFailed
-from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind, Stage
-from dpip.features.peers.transfer.follow import SLOW_PENALTY, Follower, Wanted
+from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind
+from dpip.features.peers.transfer.follow import Follower
 from dpip.features.peers.transfer.server import SharedContent
-from dpip.features.peers.transfer.verification import (
-    DigestVerifier,
-    SignatureVerifier,
-    page_verifier,
-)
-from dpip.home import disk_errors
-from dpip.ipfs.archive import is_sha256
 from dpip.store.catalog.digest_paths import DIGEST_KEY
-from dpip.store.catalog.senders import cluster_sender
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Collection
-    from pathlib import Path
-
     from dpip.cache.files.sources import FileRequest, Sink
     from dpip.cache.files.traffic import Traffic
+    from dpip.features.peers.access import PeerAccess
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.deltas import Recipes
-    from dpip.features.peers.transfer.verification import DocumentVerifier
-    from dpip.ipfs.unixfs import Extent
-    from dpip.simple.client import PageVersion
     from dpip.store.catalog.file_records import FileRecord
 
-    IsShared = Callable[[], Awaitable[bool]]
 
-MAX_DOCUMENT_SIZE = 2**25
-MAX_DOCUMENTS = 4000
-"""With MAX_FOLDER_SIZE, in bytes, the limit above which the oldest documents are deleted."""
-MAX_FOLDER_SIZE = 2**27
 MAX_CLAIMS = 2**16
 FALSE_CLAIM_PENALTY = 120.0
 """Seconds for which a peer is left out that has listed a file as stored, and not sent it."""
 
 
-class SharingRules(Protocol):
-    """Decides what peers are asked for, and what they may have."""
-
-    def is_public(self, record: FileRecord) -> bool:
-        """Return whether peers may know of a file."""
-        ...
-
-    async def shares(self, record: FileRecord) -> bool:
-        """Return whether a peer may have a file."""
-        ...
-
-    async def shares_page(self, project: str) -> bool:
-        """Return whether a peer may have upstream's page of a project."""
-        ...
-
-    async def listed_files(self, project: str) -> tuple[Collection[str], Collection[str]]:
-        """Return the keys of the files of a project, and those of the stored ones."""
-        ...
-
-
 class PeerExchange:
-    """The transfers of one node: a `BlobSource` for files, and a `PageExchange`.
-
-    Documents go to `folder`, which is emptied first. `leaves` returns the leaves of the CID of the
-    file at a URL, or none if it is unknown.
-    """
+    """The transfers of one node: a `BlobSource` for files."""
 
     def __init__(
-        self,
-        network: PeerNetwork,
-        rules: SharingRules,
-        recipes: Recipes,
-        *,
-        traffic: Traffic,
-        folder: Path,
-        leaves: Callable[[str], Awaitable[list[Extent]]],
+        self, network: PeerNetwork, access: PeerAccess, recipes: Recipes, *, traffic: Traffic
     ) -> None:
         self.contents: dict[str, SharedContent] = {}
         """What peers can read before it is stored, by the path of their requests."""
         self._network = network
         self._table = network.table
-        self._rules = rules
+        self._access = access
         self._recipes = recipes
         self._traffic = traffic
-        self._folder = folder
-        self._leaves = leaves
-        self._document_sizes: dict[str, int] = {}
-        """The complete documents in `contents`, the oldest first."""
         self._claims: set[tuple[Peer, str]] = set()
         """Peers, each with a file that it has listed as stored."""
-        self._can_verify_pages = True
-        """Whether the last page from upstream had a proof that peers can check. If not, asking for
-        a page's headers first would only cost time."""
-        shutil.rmtree(folder, ignore_errors=True)
-
-    async def if_connected(self) -> PeerExchange | None:
-        """Return the exchange once new peers had time to answer; None if none are expected."""
-        await self._network.wait_ready()
-        # With an open peer port, a node that starts a moment later may still find this one.
-        if self._table.known or self._network.local.port:
-            return self
-        return None
 
     def _may_ask(self, record: FileRecord) -> bool:
         """Return whether a file is public and can be verified."""
@@ -134,7 +65,7 @@ class PeerExchange:
             return False
         # Not if its project is uploaded or routed, or the same bytes are known as a private file.
         # Even the question would tell peers something about it.
-        return self._rules.is_public(record)
+        return self._access.is_public(record)
 
     def open(self, request: FileRequest) -> BlobReader:
         """Return the reader for one download; see `BlobSource`."""
@@ -148,18 +79,14 @@ class PeerExchange:
         content = SharedContent(
             ContentKey(ContentKind.FILE, record.key.removeprefix(DIGEST_KEY)),
             request.path,
-            partial(self._rules.shares, record),
+            partial(self._access.shares, record),
         )
-        limit = min(record.size or request.max_size, request.max_size)
-        leaves = partial(self._leaves, record.url)
-        wanted = Wanted(limit, bool(record.size), leaves, self._recipes)
         self.contents[content.id.path] = content
-        follower = Follower(self._network, content, wanted)
-        return _PeerReader(self._network, follower, partial(self._end_file, content, follower))
+        return Follower(self._network, content, request, self._recipes, self._end_file)
 
-    def _end_file(self, content: SharedContent, follower: Follower, size: int) -> None:
+    def _end_file(self, follower: Follower, size: int) -> None:
         """Count a download that has ended. `size` bytes of the stored file are from peers."""
-        self.contents.pop(content.id.path, None)
+        self.contents.pop(follower.content.id.path, None)
         delta = follower.delta_received
         # A delta yields the whole file from far fewer bytes, and only those were transferred.
         used = size
@@ -174,7 +101,7 @@ class PeerExchange:
             if delta is not None:
                 counts |= {"delta_files": 1, "delta_size": size, "delta_received": delta}
         else:
-            self._exclude_claimants(content.id.key)
+            self._exclude_claimants(follower.content.id.key)
         self._traffic.add(time.time(), **counts)
 
     def _exclude_claimants(self, key: str) -> None:
@@ -189,9 +116,9 @@ class PeerExchange:
         During an outage, a page offers only these and the files that are stored here
         (`cache/pages/available.py`).
         """
-        if await self.if_connected() is None or not self._may_ask(record):
+        if not await self._network.are_expected() or not self._may_ask(record):
             return set()
-        listed, stored = await self._rules.listed_files(record.project)
+        listed, stored = await self._access.listed_files(record.project)
         # Peers answer with the starts of hashes, and only those on our own page count.
         by_prefix = {one[:PREFIX_LENGTH]: one for one in listed}
         peers = self._table.usable()
@@ -214,183 +141,22 @@ class PeerExchange:
 
         return set[str]().union(*await asyncio.gather(*map(ask, peers)))
 
-    @property
-    def has_pages(self) -> bool:
-        """Whether there are peers, and their pages can be verified."""
-        return self._can_verify_pages and bool(self._table.usable())
-
-    def sender(self, version: PageVersion) -> str:
-        """Return the name of the cluster if a page is believed for its signature; else ""."""
-        secret = self._network.local.secret
-        is_signed = isinstance(page_verifier(version, secret), SignatureVerifier)
-        return cluster_sender(secret) if is_signed else ""
-
-    def page(
-        self, project: str, version: PageVersion, *, is_update: bool
-    ) -> contextlib.AbstractAsyncContextManager[bytes | None]:
-        """Yield a page; see `PageExchange`."""
-        if (verifier := page_verifier(version, self._network.local.secret)) is None:
-            return contextlib.nullcontext()
-        page = self._page(project, verifier)
-        timeouts = self._network.timeouts
-        # A changed page gets little time. Otherwise a stalling peer could make the node serve the
-        # stored page as in an outage, and so hide a new release.
-        seconds = timeouts.peer_update if is_update else timeouts.peer_document
-        return self._document(page, verifier, seconds)
-
-    async def offer_page(self, project: str, version: PageVersion, *encodings: bytes) -> None:
-        """Keep a page from upstream for peers, if they can verify it."""
-        verifier = page_verifier(version, self._network.local.secret)
-        # An ETag may be the hash of the compressed page, as on PyPI, or of the plain one.
-        for body in encodings:
-            if verifier and await self._offer(self._page(project, verifier), verifier, body):
-                self._can_verify_pages = True
-                return
-        self._can_verify_pages = False
-
-    def _page(self, project: str, verifier: DocumentVerifier) -> SharedContent:
-        is_shared = partial(self._rules.shares_page, project)
-        return self._new_document(ContentKey(ContentKind.PAGE, verifier.key), is_shared)
-
-    async def metadata(
-        self, record: FileRecord, download: Callable[[], Awaitable[bytes | None]]
-    ) -> bytes | None:
-        """Return a wheel's metadata file from a peer, or call `download` for all of them."""
-        sha256 = record.metadata_sha256 or ""
+    async def metadata(self, record: FileRecord) -> bytes | None:
+        """Return the metadata file of a wheel from a peer, for when its index does not send it."""
         # Without its hash on the page, a peer could add any dependency to the metadata.
-        if not self._may_ask(record) or not is_sha256(sha256) or await self.if_connected() is None:
-            return await download()
-        verifier = DigestVerifier(ContentKind.METADATA, sha256)
-        document = self._new_document(
-            ContentKey(ContentKind.METADATA, record.key),
-            partial(self._rules.shares, record),
-        )
-        seconds = self._network.timeouts.peer_document
-        async with self._document(document, verifier, seconds) as from_peer:
-            if from_peer is not None:
-                return from_peer
-            # Inside the block, so that peers wait for this download and do not start their own.
-            if (body := await download()) is not None:
-                await self._offer(document, verifier, body)
-            return body
+        if record.metadata_sha256 is None or not self._may_ask(record):
+            return None
+        await self._network.wait_ready()
 
-    def _new_document(self, key: ContentKey, is_shared: IsShared) -> SharedContent:
-        with contextlib.suppress(OSError):
-            self._folder.mkdir(exist_ok=True)
-        return SharedContent(key, self._folder / secrets.token_hex(8), is_shared)
-
-    @contextlib.asynccontextmanager
-    async def _document(
-        self, content: SharedContent, verifier: DocumentVerifier, seconds: float
-    ) -> AsyncIterator[bytes | None]:
-        """Yield a document from a peer, or None: then peers wait until the block ends."""
-        if self.contents.setdefault(content.id.path, content) is not content:
-            # Another request has entered the same document, and decides what peers get.
-            yield None
-            return
-        follower = Follower(self._network, content, Wanted(MAX_DOCUMENT_SIZE))
-        try:
-            body = None
-            # Documents from peers pass through the disk. If that fails, upstream's do not have to.
-            with contextlib.suppress(DiskFull, HomeNotWritable, OSError):
-                body = await self._read_document(follower, content, verifier, seconds)
-            yield body
-        finally:
-            # Neither a peer nor the caller has brought it, so peers must stop waiting.
-            if content.id.path not in self._document_sizes:
-                self._release(content.id.path)
-
-    async def _read_document(
-        self, follower: Follower, content: SharedContent, verifier: DocumentVerifier, seconds: float
-    ) -> bytes | None:
-        sink = _DocumentSink(content.path)
-        try:
-            async with asyncio.timeout(seconds):
-                while await follower.read(sink):
-                    data = content.path.read_bytes() if sink.position else b""
-                    if data:
-                        body = await asyncio.to_thread(verifier.unpack, data)
-                        if body is not None:
-                            self._retain(content)
-                            return body
-                    # It is empty or forged. Another peer may have the right one.
-                    follower.reject()
-                    await sink.discard()
-        except TimeoutError:
-            if (last := follower.source) is not None:
-                # A peer that is still waiting for the document may have a slow upstream.
-                penalty = SLOW_PENALTY if last.stage is Stage.COMPLETE else 0
-                self._table.exclude(last.peer, "too slow", penalty)
-        await sink.discard()
-        return None
-
-    async def _offer(self, new: SharedContent, verifier: DocumentVerifier, body: bytes) -> bool:
-        """Keep a document from upstream; return False if peers could not verify it."""
-        if (data := await asyncio.to_thread(verifier.pack, body)) is None:
-            return False
-        content = self.contents.get(new.id.path, new)
-        # An entry that waits for upstream is filled. Any other is complete, or is being written
-        # with the bytes of a peer.
-        is_unfilled = content is new or content.stage is Stage.FETCHING
-        if is_unfilled and len(data) <= MAX_DOCUMENT_SIZE:
-            self.contents[content.id.path] = content
+        async def ask(peer: Peer) -> bytes | None:
             try:
-                content.path.write_bytes(data)
-            except OSError:
-                self._release(content.id.path)
-            else:
-                self._retain(content)
-        return True
+                body = await self._network.client.metadata(peer, record.key)
+            except PeerFailed as error:
+                self._table.exclude(peer, error.message)
+                return None
+            return body if hashlib.sha256(body).hexdigest() == record.metadata_sha256 else None
 
-    def _retain(self, content: SharedContent) -> None:
-        """Offer a complete document to peers, and delete the oldest ones to make room."""
-        content.stage, sizes = Stage.COMPLETE, self._document_sizes
-        sizes[content.id.path] = content.available()
-        while len(sizes) > MAX_DOCUMENTS or sum(sizes.values()) > MAX_FOLDER_SIZE:
-            self._release(next(iter(sizes)))
-
-    def _release(self, path: str) -> None:
-        """Stop passing a document on, and delete it."""
-        self._document_sizes.pop(path, None)
-        if (content := self.contents.pop(path, None)) is not None:
-            with contextlib.suppress(OSError):
-                content.path.unlink()
-
-
-class _PeerReader(BlobReader):
-    """All peers together, as one source of a download."""
-
-    name = "peer"
-    is_trusted = False
-
-    def __init__(
-        self, network: PeerNetwork, follower: Follower, end: Callable[[int], None]
-    ) -> None:
-        self._network = network
-        self._follower = follower
-        self._end = end
-
-    @property
-    def has_peers(self) -> bool:
-        return bool(self._network.table.known)
-
-    async def read(self, sink: Sink, *, last_resort: bool) -> bool:
-        if last_resort:
-            # Upstream has failed, so it is worth greeting the silent peers again.
-            await self._network.wait_for_all()
-        else:
-            # A node that has just started for this install knows no peers yet.
-            await self._network.wait_ready()
-        try:
-            return await self._follower.read(sink, last_resort=last_resort)
-        finally:
-            self.miss_reason = self._follower.reason
-
-    def reject(self) -> None:
-        self._follower.reject()
-
-    async def close(self, used: int | None) -> None:
-        self._end(used or 0)
+        return next(filter(None, await asyncio.gather(*map(ask, self._table.usable()))), None)
 
 
 class _NotShared(BlobReader):
@@ -401,26 +167,3 @@ class _NotShared(BlobReader):
 
     async def read(self, sink: Sink, *, last_resort: bool) -> bool:  # noqa: ARG002
         return False
-
-
-class _DocumentSink:
-    """A `Sink` for a document, which has no other source to compare peers with."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self.position = 0
-
-    def start(self, size: int | None) -> None:
-        pass
-
-    async def write(self, data: bytes) -> None:
-        with disk_errors(self._path), self._path.open("ab") as file:
-            file.write(data)
-        self.position += len(data)
-
-    async def discard(self) -> None:
-        self._path.unlink(missing_ok=True)
-        self.position = 0
-
-    async def sample(self, offset: int, length: int) -> None:
-        pass

@@ -1,4 +1,4 @@
-"""Get one file or document from peers, while passing it on.
+"""Get one file from peers, while passing it on.
 
 A peer that knows the content is in one of three stages: it has all of it (COMPLETE), gets it from
 upstream (FETCHING), or gets it from another peer or still looks for one (FOLLOWING). For each file,
@@ -14,10 +14,9 @@ it tries a delta first (`deltas.py`). No claim of a peer is believed for long:
   source, which continues from the byte at which it stands.
 - If little arrives, the node goes to the start of the chain. If that is slow as well, it takes
   another peer that is further. Without one, `cache/files/hedging.py` decides.
-- If the file's CID is known, only verified leaves are written and passed on. A lie costs one leaf.
-- Otherwise a lie shows at the end, and the last peer may only have passed it on. So the node starts
-  again, and now reads only from peers that claim to have verified the content. A peer that sends
-  wrong bytes with this claim is excluded.
+- A lie shows at the end, and the last peer may only have passed it on. So the node starts again,
+  and now reads only from peers that claim to have verified the content. A peer that sends wrong
+  bytes with this claim is excluded.
 """
 
 from __future__ import annotations
@@ -28,30 +27,28 @@ import logging
 import tempfile
 import time
 from collections import Counter
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, cast
 
 from dpip.cache.files import hedging
+from dpip.cache.files.sources import BlobReader
 from dpip.cache.files.traffic import MissReason
 from dpip.features.peers.peer import PeerFailed
 from dpip.features.peers.protocol import PeerHolding, Stage
 from dpip.features.peers.transfer import deltas
 from dpip.features.peers.transfer.rules import ancestors, choose_source, ranked_before
-from dpip.features.peers.transfer.verification import LeafVerifier
 from dpip.home import disk_errors
 from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Callable, Iterable
 
-    from dpip.cache.files.sources import Sink
+    from dpip.cache.files.sources import FileRequest, Sink
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.peer import Peer
     from dpip.features.peers.transfer.server import SharedContent
-    from dpip.ipfs.unixfs import Extent
 
 log = logging.getLogger(__name__)
 MAX_SKIPPED = 6
@@ -77,28 +74,31 @@ _BEYOND_THE_END = 2**59
 UPSTREAM_ERRORS = (FileNotFound, UpstreamInvalid, UpstreamUnavailable)
 
 
-@dataclass(slots=True)
-class Wanted:
-    """Content of at most `limit` bytes.
+class Follower(BlobReader):
+    """All peers together, as one source of a download. `on_end` gets what `close` is told."""
 
-    A file may have `leaves`, and be rebuilt from `recipes`.
-    """
+    name = "peer"
+    is_trusted = False
 
-    limit: int
-    is_size_known: bool = False
-    leaves: Callable[[], Awaitable[list[Extent]]] | None = None
-    recipes: deltas.Recipes | None = None
-
-
-class Follower:
-    """One transfer of `content` from peers."""
-
-    def __init__(self, network: PeerNetwork, content: SharedContent, wanted: Wanted) -> None:
+    def __init__(
+        self,
+        network: PeerNetwork,
+        content: SharedContent,
+        request: FileRequest,
+        recipes: deltas.Recipes,
+        on_end: Callable[[Follower, int], None],
+    ) -> None:
+        self.content = content
+        self._network = network
         self._client = network.client
         self._table = network.table
         self._own_id = network.local.id
-        self._content = content
-        self._wanted = wanted
+        self._recipes = recipes
+        self._on_end = on_end
+        size = request.record.size
+        self._limit = min(size or request.max_size, request.max_size)
+        """The most bytes that the file can have."""
+        self._is_size_known = bool(size)
         self._period = network.timeouts.peer_progress
         self._sink: Sink
         self._is_last_resort = self._has_overflowed = False
@@ -111,8 +111,6 @@ class Follower:
         self._suspect: Peer | None = None
         """The peer that is to blame if the content is wrong, if that is certain."""
         self._deltas_tried: set[Peer] = set()
-        self._leaves: list[Extent] | None = None
-        self._verifier: LeafVerifier | None = None
         self._written = 0
         """The bytes in the sink that are from peers."""
         self._stalls = 0
@@ -126,14 +124,29 @@ class Follower:
         self.delta_received: int | None = None
         """Bytes over the network for the delta, if the file was rebuilt from one."""
         self.mismatches = 0
-        self.reason = MissReason.ABSENT
+        self.miss_reason = MissReason.ABSENT
         """Why the content has not come from peers, if it has not. The last cause counts."""
 
-    async def read(self, sink: Sink, *, last_resort: bool = False) -> bool:
+    @property
+    def has_peers(self) -> bool:
+        """Whether other nodes may be reading along."""
+        return bool(self._table.known)
+
+    async def close(self, used: int | None) -> None:
+        """End the download. `used` bytes of the stored file are from peers."""
+        self._on_end(self, used or 0)
+
+    async def read(self, sink: Sink, *, last_resort: bool) -> bool:
         """Return True at the end of the content, False if this node has to ask the next source.
 
         As a last resort, peers that have failed before are asked too, but only for a whole copy.
         """
+        if last_resort:
+            # Upstream has failed, so it is worth greeting the silent peers again.
+            await self._network.wait_for_all()
+        else:
+            # A node that has just started for this install knows no peers yet.
+            await self._network.wait_ready()
         self._sink, self._suspect, self._is_last_resort = sink, None, last_resort
         if not sink.position:
             # The caller may have dropped the bytes of an earlier call.
@@ -143,8 +156,8 @@ class Follower:
             self._skipped &= self._liars
         elif self._table.is_cut_off:
             # Peers were found but none answers, as behind a firewall. So none will be asked.
-            self.reason = MissReason.UNREACHABLE
-        self._content.stage = Stage.FOLLOWING
+            self.miss_reason = MissReason.UNREACHABLE
+        self.content.stage = Stage.FOLLOWING
         use_tree = not last_resort
         try:
             for _ in range(MAX_CHOICES):
@@ -161,7 +174,7 @@ class Follower:
             return False
         finally:
             # Tells this node's own followers that it has a source now, and waits for no peer.
-            self._content.stage = Stage.FETCHING
+            self.content.stage = Stage.FETCHING
 
     def _is_only_sender(self, peer: Peer) -> bool:
         """Return whether all bytes are from one peer, which claimed to have verified them.
@@ -195,7 +208,7 @@ class Follower:
 
     def _peers_before(self) -> list[Peer]:
         """Return the candidates that come before this node in the order for the content."""
-        return ranked_before(self._content.id.key, self._own_id, self._candidates())
+        return ranked_before(self.content.id.key, self._own_id, self._candidates())
 
     async def _choose(self, *, use_tree: bool) -> PeerHolding | None:
         """Return the peer to follow; None if it is this node's turn to ask upstream."""
@@ -204,7 +217,7 @@ class Follower:
             for peer in ancestors(self._peers_before()):
                 if holding := await self._ask(peer):
                     return holding
-        self._content.askers.clear()
+        self.content.askers.clear()
         holdings = await self._ask_all(self._candidates())
         if self._is_last_resort:
             # Upstream has failed for this node, so it does not wait for others that depend on it.
@@ -214,7 +227,7 @@ class Follower:
         late = [
             PeerHolding(peer, Stage.FOLLOWING, 0)
             for peer in self._candidates()
-            if peer.id in self._content.askers
+            if peer.id in self.content.askers
         ]
         return choose_source([*late, *holdings], self._peers_before())
 
@@ -235,18 +248,18 @@ class Follower:
 
     async def _ask(self, peer: Peer) -> PeerHolding | None:
         try:
-            return await self._client.ask(peer, self._content.id)
+            return await self._client.ask(peer, self.content.id)
         except PeerFailed as error:
             self._unreachable(peer, error)
             return None
 
     async def _rebuild(self, source: PeerHolding) -> bool:
         """Write the file from a delta; return False if there is none, or it is not worth it."""
-        peer, recipes, size = source.peer, self._wanted.recipes, source.available
-        if recipes is None or not source.recipe:
-            # It is a document, or the peer keeps the file whole.
+        peer, recipes, size = source.peer, self._recipes, source.available
+        if not source.recipe:
+            # The peer keeps the file whole.
             return False
-        if not deltas.MIN_SIZE < size <= self._wanted.limit:
+        if not deltas.MIN_SIZE < size <= self._limit:
             # A small file is not worth the round trips, and one above the limit is a lie.
             return False
         if self._sink.position:
@@ -255,7 +268,7 @@ class Follower:
         if peer in self._deltas_tried:
             return False
         self._deltas_tried.add(peer)
-        request = partial(self._client.blocks, peer, self._content.id)
+        request = partial(self._client.blocks, peer, self.content.id)
         delta = deltas.Delta(recipes.blocks, size, request, recipes.has_public)
         try:
             recipe = CID.parse(source.recipe)
@@ -268,7 +281,7 @@ class Follower:
         finally:
             self.received += delta.received
         # Not straight into the sink: if rebuilding fails, the whole file can still be requested.
-        folder = self._content.path.parent
+        folder = self.content.path.parent
         with disk_errors(folder), tempfile.TemporaryFile(dir=folder) as file:
             if not await recipes.rebuild(recipe, size, cast("BinaryIO", file)):
                 return False
@@ -299,12 +312,11 @@ class Follower:
         # Its delta was too slow.
         if peer in self._skipped:
             return False
-        await self._expect_leaves()
         meter = hedging.RateMeter(self._period, time.monotonic(), max(0, self._progress(source)))
         is_before = peer in self._peers_before()
         while (holding := await self._read(source)) is not None:
             source = self.source = holding
-            if source.stage is Stage.COMPLETE and self._position >= source.available:
+            if source.stage is Stage.COMPLETE and self._sink.position >= source.available:
                 return True
             if source.stage is Stage.FOLLOWING and not is_before:
                 # The peer has lost its own source, and comes after this node in the order. It may
@@ -319,25 +331,10 @@ class Follower:
             self._skip(peer, SLOW_PENALTY, "it does not send what it offers")
         return False
 
-    async def _expect_leaves(self) -> None:
-        """Verify each leaf from here on, if a followed index gives the CID of the file."""
-        if self._leaves is None and self._wanted.leaves is not None:
-            # They are looked up once. If that fails, the SHA-256 at the end has to do.
-            self._leaves = []
-            with contextlib.suppress(*UPSTREAM_ERRORS, TimeoutError):
-                async with asyncio.timeout(self._client.timeout):
-                    self._leaves = await self._wanted.leaves()
-        self._verifier = LeafVerifier.at(self._leaves or (), self._sink.position)
-
-    @property
-    def _position(self) -> int:
-        """Bytes that have arrived, including those of an incomplete leaf."""
-        return self._sink.position + (len(self._verifier.pending) if self._verifier else 0)
-
     @property
     def _size(self) -> int:
         """The size of the content, or 0 if it is unknown."""
-        return self._wanted.limit if self._wanted.is_size_known else 0
+        return self._limit if self._is_size_known else 0
 
     def _awaits_verification(self, source: PeerHolding) -> bool:
         """Return whether to take no bytes from a peer until it has verified all of them.
@@ -350,18 +347,18 @@ class Follower:
     def _progress(self, source: PeerHolding) -> int:
         """Return a number that grows by the bytes that arrive here, or at a peer we wait for."""
         # Nothing arrives here either while the peer is catching up with what this node has.
-        if self._awaits_verification(source) or source.available < self._position:
+        if self._awaits_verification(source) or source.available < self._sink.position:
             # Only a claim, so it must not be able to grow for long.
             return min(source.available, self._size or UNCHECKED_SIZE)
-        return self._position
+        return self._sink.position
 
     async def _read(self, source: PeerHolding) -> PeerHolding | None:
         """Request one piece; return how far the peer is, or None if it is no source any more."""
         await self._find_size()
-        position = self._position
+        position = self._sink.position
         offset = _BEYOND_THE_END if self._awaits_verification(source) else position
         try:
-            holding = await self._client.read(source.peer, self._content.id, offset, self._receive)
+            holding = await self._client.read(source.peer, self.content.id, offset, self._receive)
         except PeerFailed as error:
             self._unreachable(source.peer, error)
             if self._has_overflowed:
@@ -373,45 +370,33 @@ class Follower:
         if holding is None and source.stage is Stage.COMPLETE:
             # It offers the file from its catalog, but may have lost it. That needs no penalty.
             self._skipped.add(source.peer)
-        if self._position == position:
+        if self._sink.position == position:
             # An honest peer waits before it sends nothing; another one must not keep us busy.
             await asyncio.sleep(0.01)
         return holding
 
     async def _find_size(self) -> None:
         """Ask upstream for a size that the page lacks, or a peer could fill `max_file_size`."""
-        wanted = self._wanted
-        if not wanted.is_size_known and self._sink.position > UNCHECKED_SIZE:
-            wanted.is_size_known = True
+        if not self._is_size_known and self._sink.position > UNCHECKED_SIZE:
+            self._is_size_known = True
             with contextlib.suppress(*UPSTREAM_ERRORS):
                 if (sample := await self._sink.sample(0, 1)) and sample.size:
-                    wanted.limit = min(wanted.limit, sample.size)
+                    self._limit = min(self._limit, sample.size)
 
     async def _receive(self, source: PeerHolding, data: bytes) -> None:
         peer = source.peer
         self.received += len(data)
-        if self._sink.position + len(data) > self._wanted.limit:
+        if self._sink.position + len(data) > self._limit:
             self._skip(peer, LIE_PENALTY, "too many bytes")
             self._has_overflowed = True
-            raise PeerFailed(f"more than {self._wanted.limit} bytes")
+            raise PeerFailed(f"more than {self._limit} bytes")
         if self._awaits_verification(source):
             # Accepting them would let a liar blame its own source again and again.
             self._skip(peer, LIE_PENALTY, "unverified bytes")
             raise PeerFailed("unverified bytes were not requested")
         self._senders.add((peer, source.stage))
-        # The leaves before a wrong one are right, and are written in spite of the error.
-        pieces: list[bytes] = []
-        try:
-            pieces += self._verifier.feed(data) if self._verifier else [data]
-        except IpfsError as error:
-            # A peer that does not know the CID cannot verify what it passes on.
-            penalty = LIE_PENALTY if source.stage is Stage.COMPLETE else 0
-            self._skip(peer, penalty, "wrong hash")
-            raise PeerFailed(str(error)) from None
-        finally:
-            if verified := b"".join(pieces):
-                self._written += len(verified)
-                await self._sink.write(verified)
+        self._written += len(data)
+        await self._sink.write(data)
 
     async def _gives_up(self, source: PeerHolding, meter: hedging.RateMeter, progress: int) -> bool:
         """Return whether to choose again, because too little arrives from a peer."""
@@ -425,7 +410,7 @@ class Follower:
                 return True
         elif not await self._is_too_slow(source, rate, meter.slow_periods):
             return False
-        self.reason = MissReason.SLOW
+        self.miss_reason = MissReason.SLOW
         self._skip(source.peer, SLOW_PENALTY, "too slow")
         return True
 
@@ -485,5 +470,5 @@ class Follower:
     def _unreachable(self, peer: Peer, error: PeerFailed) -> None:
         # `_receive` raises the same error for a liar, which it has skipped, and which did answer.
         if peer not in self._skipped:
-            self.reason = MissReason.UNREACHABLE
+            self.miss_reason = MissReason.UNREACHABLE
             self._table.exclude(peer, error.message)

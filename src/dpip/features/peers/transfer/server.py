@@ -1,9 +1,10 @@
 """Answers to peers: greetings, and pieces of content by hash.
 
     GET  /peer/v1/hello           the node's ID; in a cluster also the nodes that it knows
-    HEAD /peer/v1/KIND/PREFIX     `dpip-holding: STAGE BYTES [RECIPE]` of a file, metadata or page
-    GET  /peer/v1/KIND/PREFIX     the same, with a piece from `dpip-offset` on
+    HEAD /peer/v1/file/PREFIX     `dpip-holding: STAGE BYTES [RECIPE]` of a file
+    GET  /peer/v1/file/PREFIX     the same, with a piece from `dpip-offset` on
     GET  /peer/v1/blocks/PREFIX   the blocks in `dpip-blocks`, if they belong to that file's recipe
+    GET  /peer/v1/metadata/PREFIX the metadata file of that wheel
     GET  /peer/v1/stored/PREFIX   the prefixes of the stored files of that file's project
     GET  /peer/v1/name/PREFIX     the name of a stored file on upstream, or on the `dpip-index`
 
@@ -19,9 +20,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hmac
-import io
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, BinaryIO, Protocol
+from typing import TYPE_CHECKING, BinaryIO
 
 import msgspec
 from starlette.responses import Response
@@ -41,14 +41,10 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
+    from dpip.features.peers.access import KnowsKey, PeerAccess
     from dpip.features.peers.client import ContentKey
     from dpip.features.peers.network import PeerNetwork
     from dpip.features.peers.transfer.deltas import Recipes
-    from dpip.ipfs import CID
-    from dpip.ipfs.archive import StoredArchive
-
-    KnowsKey = Callable[[str], bool]
-    """Returns whether the caller has proven that it knows the whole key of a file."""
 
 MIN_PIECE = 2**20
 MAX_PIECE = 2**23
@@ -58,7 +54,7 @@ PAUSES = (0.01, 0.02, 0.04, 0.08, 0.1, 0.1, 0.15)
 
 @dataclass(slots=True)
 class SharedContent:
-    """A document or a growing file, which callers can read from `path` if `is_shared` agrees."""
+    """A growing file, which callers can read from `path` if `is_shared` agrees."""
 
     id: ContentKey
     path: Path
@@ -73,35 +69,7 @@ class SharedContent:
             size = self.path.stat().st_size
         except OSError:
             return 0
-        return size if self.stage is Stage.COMPLETE else max(0, size - 1)
-
-
-class SharedArchives(Protocol):
-    """The stored archives that peers may have. They are found by the prefix of their hash."""
-
-    async def find(self, prefix: str, knows: KnowsKey) -> tuple[str, int] | None:
-        """Return hash and size of an archive."""
-        ...
-
-    async def metadata(self, prefix: str, knows: KnowsKey) -> bytes | None:
-        """Return the metadata file of a wheel."""
-        ...
-
-    async def siblings(self, prefix: str, knows: KnowsKey) -> list[str]:
-        """Return the hashes of the public archives of the project that lists a file."""
-        ...
-
-    async def name_on(self, index_url: str, sha256: str) -> str:
-        """Return the name on an index of an archive that `find` has returned; may be empty."""
-        ...
-
-    async def open(self, sha256: str) -> StoredArchive | None:
-        """Return an archive that `find` has returned."""
-        ...
-
-    async def recipe(self, sha256: str) -> CID | None:
-        """Return the recipe of an archive that `find` has returned, if it has one."""
-        ...
+        return max(0, size - 1)
 
 
 class PeerServer:
@@ -114,13 +82,13 @@ class PeerServer:
         self,
         network: PeerNetwork,
         contents: dict[str, SharedContent],
-        archives: SharedArchives,
+        access: PeerAccess,
         recipes: Recipes,
     ) -> None:
         self._network = network
         self._local = network.local
         self._contents = contents
-        self._archives = archives
+        self._access = access
         self._recipes = recipes
         # With all threads busy, the node would take its own delay for an outage.
         self._listing, self._packing = asyncio.Lock(), asyncio.Semaphore(2)
@@ -171,18 +139,19 @@ class PeerServer:
             pass
         elif kind == ContentKind.STORED:
             async with self._listing:
-                keys = await self._archives.siblings(prefix, knows)
+                keys = await self._access.siblings(prefix, knows)
             body = " ".join(key[:PREFIX_LENGTH] for key in keys).encode()
         elif kind == ContentKind.NAME:
-            if found := await self._archives.find(prefix, knows):
+            if found := await self._access.find(prefix, knows):
                 index_url = header(request, b"dpip-index") or ""
-                body = (await self._archives.name_on(index_url, found[0])).encode()
+                body = (await self._access.name_on(index_url, found[0])).encode()
+        elif kind == ContentKind.METADATA:
+            body = await self._access.metadata(prefix, knows)
         elif kind == ContentKind.BLOCKS:
             body = await self._blocks(prefix, knows, header(request, b"dpip-blocks") or "")
-        elif piece := await self._arriving(request, knows) or await self._stored(
-            request, knows, kind
-        ):
-            return piece
+        elif kind == ContentKind.FILE:
+            piece = await self._arriving(request, knows) or await self._stored(request, knows)
+            return piece or _found_or_empty(b"")
         return _found_or_empty(body)
 
     def _hello(self, request: Request, audience: str) -> bytes:
@@ -202,8 +171,8 @@ class PeerServer:
         return msgspec.json.encode(hello)
 
     async def _blocks(self, prefix: str, knows: KnowsKey, cids: str) -> bytes:
-        found = await self._archives.find(prefix, knows)
-        if found is None or (recipe := await self._archives.recipe(found[0])) is None:
+        found = await self._access.find(prefix, knows)
+        if found is None or (recipe := await self._access.recipe(found[0])) is None:
             return b""
         async with self._packing:
             return await asyncio.to_thread(self._recipes.pack, recipe, cids.split())
@@ -228,24 +197,21 @@ class PeerServer:
         for pause in PAUSES:
             has_ended = content.id.path not in self._contents
             has_piece = content.available() >= offset + MIN_PIECE
-            if has_ended or has_piece or content.stage is Stage.COMPLETE:
+            if has_ended or has_piece:
                 return
             await asyncio.sleep(pause)
 
-    async def _stored(self, request: Request, knows: KnowsKey, kind: str) -> Response | None:
+    async def _stored(self, request: Request, knows: KnowsKey) -> Response | None:
         prefix = request["path"][-PREFIX_LENGTH:]
-        if kind == ContentKind.METADATA and (body := await self._archives.metadata(prefix, knows)):
-            holding = Stage.COMPLETE, len(body)
-            return _piece(request, io.BytesIO(body), holding, is_local=False)
-        if kind != ContentKind.FILE or (found := await self._archives.find(prefix, knows)) is None:
+        if (found := await self._access.find(prefix, knows)) is None:
             return None
         sha256, size = found
         if request.method == "HEAD":
-            recipe = await self._archives.recipe(sha256)
+            recipe = await self._access.recipe(sha256)
             return Response(headers=_headers(Stage.COMPLETE, size, 0, str(recipe or "")))
         file = None
         with contextlib.suppress(DpipError, OSError):
-            archive = await self._archives.open(sha256)
+            archive = await self._access.open(sha256)
             file = resources(request).enter_context(archive.open()) if archive else None
         if file is None or archive is None:
             return None
