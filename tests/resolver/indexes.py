@@ -5,15 +5,18 @@ from __future__ import annotations
 import json
 import lzma
 import tomllib
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
+import pytest
 from packaging.version import Version
 
 from dpip.resolver import names
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers import environment
+from dpip.resolver.search import diagnosis
 from dpip.resolver.search.facts import (
     CandidateFile,
     Dependencies,
@@ -22,8 +25,8 @@ from dpip.resolver.search.facts import (
     UnavailableFact,
 )
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
-from dpip.resolver.search.result import Impossible, NeedMore, Solution
-from dpip.resolver.search.session import Session
+from dpip.resolver.search.result import Impossible, Solution
+from dpip.resolver.search.session import run_search
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -57,6 +60,21 @@ class InMemoryFacts:
 
 def given(*texts: str) -> tuple[UserRequirement, ...]:
     return tuple(UserRequirement(parse(text)) for text in texts)
+
+
+def solve_with_hints(
+    request: ResolveRequest,
+    facts: InMemoryFacts,
+    fetch: Callable[[FactRequest], None] = lambda needed: pytest.fail(f"{needed} is not known"),
+    *,
+    is_late: bool = False,
+) -> Solution | Impossible:
+    """Resolve as the command does, but without a clock."""
+    outcome = run_search(request, facts, fetch)
+    if isinstance(outcome, Solution):
+        return outcome
+    first = outcome.explanation
+    return Impossible(diagnosis.explain(request, first, facts, fetch, lambda: is_late))
 
 
 @dataclass
@@ -118,13 +136,12 @@ class World:
     def solve(self, request: ResolveRequest) -> Solution | Impossible:
         """Resolve, giving facts only when they are asked for."""
         known = InMemoryFacts()
-        session = Session(request, known)
-        while True:
-            outcome = session.run()
-            if not isinstance(outcome, NeedMore):
-                return outcome
+
+        def fetch(needed: FactRequest) -> None:
             self.rounds += 1
-            self.give(known, outcome.needed)
+            self.give(known, needed)
+
+        return solve_with_hints(request, known, fetch)
 
     def give(self, known: InMemoryFacts, wants: FactRequest) -> None:
         nothing = UnavailableFact("not-found")

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import itertools
 import random
+from functools import partial
 from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.resolver import indexes
-from tests.resolver.indexes import LINUX, InMemoryFacts, World, pins
+from tests.resolver.indexes import LINUX, InMemoryFacts, World, pins, solve_with_hints
 
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.request import ResolveRequest
-from dpip.resolver.search.result import Impossible, NeedMore, Solution
-from dpip.resolver.search.session import Session
+from dpip.resolver.search.single import EnvironmentSearch
 
 NAMES = ["a", "b", "c", "d"]
 VERSIONS = ["1", "2", "3"]
@@ -94,24 +94,22 @@ def test_cached_facts_do_not_change_the_solution(
     index: Index, roots: list[str], chance: random.Random
 ) -> None:
     world, request = world_of(index), ResolveRequest(indexes.given(*roots), LINUX)
-    first = world.solve(request)
+    first = run(request, world, InMemoryFacts(), chance)
     known = InMemoryFacts()
     some_files = [file for file in world.facts.metadata if chance.random() < 0.5]
     known.metadata.update({file: world.facts.metadata[file] for file in some_files})
     known.projects.update({k: v for k, v in world.facts.projects.items() if chance.random() < 0.5})
-    assert told(run(Session(request, known), world, known, chance)) == told(first)
+    assert run(request, world, known, chance) == first
+    assert solve_with_hints(request, known, partial(world.give, known)) == world.solve(request)
 
 
-def run(session: Session, world: World, known: InMemoryFacts, chance: random.Random) -> Any:
-    while isinstance(outcome := session.run(), NeedMore):
-        wants = outcome.needed
+def run(request: ResolveRequest, world: World, known: InMemoryFacts, chance: random.Random) -> Any:
+    """Return the result, and what shows that the search has gone the same way."""
+    search = EnvironmentSearch(request, request.target, known)
+    while isinstance(wants := search.run(), FactRequest):
         projects, metadata = list(wants.projects), list(wants.metadata)
         chance.shuffle(projects)
         chance.shuffle(metadata)
         ahead = [file for file in wants.ahead if chance.random() < 0.5]
         world.give(known, FactRequest(tuple(projects), tuple(metadata), wants.direct, tuple(ahead)))
-    return outcome
-
-
-def told(outcome: Solution | Impossible) -> Any:
-    return outcome if isinstance(outcome, Impossible) else (outcome.pins, outcome.statistics)
+    return wants, list(search.decided.items()), search.solver.conflicts

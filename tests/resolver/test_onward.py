@@ -16,8 +16,7 @@ from dpip.resolver.search.facts import (
     UnavailableFact,
 )
 from dpip.resolver.search.request import ResolveRequest
-from dpip.resolver.search.result import NeedMore
-from dpip.resolver.search.session import Session
+from dpip.resolver.search.session import open_search
 
 
 class Served:
@@ -44,8 +43,8 @@ def after_one_round(world: World, *texts: str) -> list[str]:
     """Return what is asked for although the solver has only had its first turn."""
     served = Served(world)
     gathered = FactFetcher(served, served)  # type: ignore[arg-type]
-    outcome = Session(ResolveRequest(given(*texts), LINUX), gathered).run()
-    assert isinstance(outcome, NeedMore)
+    outcome = open_search(ResolveRequest(given(*texts), LINUX), gathered).run()
+    assert isinstance(outcome, FactRequest)
     jobs, submit = Queue[None](), WorkerPool.submit
 
     def submit_counted(pool: WorkerPool, job: Callable[[], None]) -> None:
@@ -57,7 +56,7 @@ def after_one_round(world: World, *texts: str) -> list[str]:
         submit(pool, run)
 
     with patch.object(WorkerPool, "submit", submit_counted):
-        gathered.fetch(outcome.needed)
+        gathered.fetch(outcome)
         jobs.join()
     gathered.close()
     return served.asked

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.resolver.indexes import LINUX, InMemoryFacts, World, given, pins
 
+from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.request import ResolveRequest
-from dpip.resolver.search.result import NeedMore
-from dpip.resolver.search.session import Session
+from dpip.resolver.search.session import open_search
 
 
 def test_known_requirements_are_fetched_in_one_round() -> None:
@@ -46,18 +46,18 @@ def test_versions_that_constraints_exclude_are_not_prefetched() -> None:
     world = World()
     world.release("b", "1")
     world.release("b", "2")
-    session = Session(
+    search = open_search(
         ResolveRequest(given("b", "a"), LINUX, constraints=given("b==1")), known := InMemoryFacts()
     )
-    first = session.run()
+    first = search.run()
     known.projects["b"] = world.facts.projects["b"]
-    second = session.run()
-    assert isinstance(first, NeedMore)
-    assert isinstance(second, NeedMore)
-    [file] = second.needed.metadata
+    second = search.run()
+    assert isinstance(first, FactRequest)
+    assert isinstance(second, FactRequest)
+    [file] = second.metadata
     assert file.filename == "b-1-py3-none-any.whl"
-    assert first.needed.follow_up is not None
-    assert first.needed.follow_up.next_file("b") == file
+    assert first.follow_up is not None
+    assert first.follow_up.next_file("b") == file
 
 
 def test_rejected_version_requests_no_pages() -> None:
@@ -78,10 +78,9 @@ def test_prefetching_requests_only_unknown_facts() -> None:
     world.release("a", "1", ["b"])
     world.release("b", "1")
     known = InMemoryFacts()
-    session = Session(ResolveRequest(given("a"), LINUX), known)
+    search = open_search(ResolveRequest(given("a"), LINUX), known)
     asked: list[str] = []
-    while isinstance(outcome := session.run(), NeedMore):
-        wants = outcome.needed
+    while isinstance(wants := search.run(), FactRequest):
         asked += [*wants.projects, *(file.filename for file in (*wants.metadata, *wants.ahead))]
         world.give(known, wants)
     assert len(asked) == len(set(asked)) == 4

@@ -11,7 +11,7 @@ import random
 import pytest
 from packaging.markers import Marker
 from tests.resolver import indexes
-from tests.resolver.indexes import InMemoryFacts, scenario_world
+from tests.resolver.indexes import InMemoryFacts, scenario_world, solve_with_hints
 from tests.resolver.random_scenarios import Scenario, scenario
 from tests.resolver.validity import Judge, environment, environments, tags_of
 
@@ -19,8 +19,7 @@ from dpip.resolver.markers import algebra
 from dpip.resolver.markers import environment as targets
 from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.request import ALL, FormatControl, ReleaseControl, ResolveRequest
-from dpip.resolver.search.result import Impossible, NeedMore, Pin, Solution
-from dpip.resolver.search.session import Session
+from dpip.resolver.search.result import Impossible, Pin, Solution
 
 EXAMPLES = int(os.environ.get("DPIP_EXAMPLES") or 60)
 SLICES = 4
@@ -103,14 +102,14 @@ def run_shuffled(asked: Scenario, chance: random.Random) -> Solution | Impossibl
     for name, page in world.facts.projects.items():
         if chance.random() < 0.4:
             known.projects[name] = page
-    session = Session(request_of(asked), known)
-    while isinstance(outcome := session.run(), NeedMore):
-        wants = outcome.needed
+
+    def fetch(wants: FactRequest) -> None:
         projects = chance.sample(wants.projects, len(wants.projects))
         metadata = chance.sample(wants.metadata, len(wants.metadata))
         ahead = [file for file in wants.ahead if chance.random() < 0.5]
         world.give(known, FactRequest(tuple(projects), tuple(metadata), (), tuple(ahead)))
-    return outcome
+
+    return solve_with_hints(request_of(asked), known, fetch)
 
 
 @pytest.mark.parametrize("part", range(SLICES))

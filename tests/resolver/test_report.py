@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 from tests.resolver import test_brute_force as brute
-from tests.resolver.indexes import LINUX, World, given
+from tests.resolver.indexes import LINUX, World, given, solve_with_hints
 
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers.environment import target
@@ -24,7 +24,6 @@ from dpip.resolver.search.provider import CandidateFinder, IndexProvider
 from dpip.resolver.search.report import Explanation
 from dpip.resolver.search.request import FormatControl, ResolveRequest, UserRequirement
 from dpip.resolver.search.result import Impossible
-from dpip.resolver.search.session import Session
 from dpip.resolver.solver.pubgrub import NoSolution, Solver
 
 
@@ -349,9 +348,8 @@ def test_hints_without_time_for_trials() -> None:
     release_for_python(index, "tensor", "2.15", 11, sdist=False)
     release_for_python(index, "tensor", "2.16", 12, sdist=False)
     request = ResolveRequest(from_file("tensor==2.15", "gone"), LINUX)
-    session = Session(request, index.facts, is_late=lambda: True)
     index.facts.projects["gone"] = UnavailableFact("not-found")
-    outcome = session.run()
+    outcome = solve_with_hints(request, index.facts, is_late=True)
     assert isinstance(outcome, Impossible)
     hints = {
         hint for each in (outcome.explanation, *outcome.explanation.further) for hint in each.hints
@@ -387,7 +385,7 @@ def test_conflict_with_a_url() -> None:
     found = Dependencies("app", "1", (parse("lib<2"),))
     index.facts.direct_references[url] = DirectReference(url, file, found)
     request = ResolveRequest(from_file(f"app @ {url}", "lib>=2"), LINUX)
-    outcome = Session(request, index.facts).run()
+    outcome = solve_with_hints(request, index.facts)
     assert isinstance(outcome, Impossible)
     assert outcome.explanation.hints == (
         "relax lib>=2 (r.txt, line 2): this resolves it, with lib 1",

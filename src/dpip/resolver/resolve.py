@@ -38,8 +38,8 @@ from dpip.resolver.missing_hashes import with_hashes
 from dpip.resolver.search.report import CONCLUSION
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
 from dpip.resolver.search.requirement_chain import with_requirement_chain
-from dpip.resolver.search.result import NeedMore, Solution
-from dpip.resolver.search.session import Session
+from dpip.resolver.search.result import Impossible, Solution
+from dpip.resolver.search.session import run_search
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -51,9 +51,9 @@ if TYPE_CHECKING:
     from dpip.resolver.metadata.direct_url import DirectUrlReader
     from dpip.resolver.metadata.isolated_build import BuildOptions, BuildProcesses
     from dpip.resolver.metadata.sdist import SdistReader
-    from dpip.resolver.search.facts import Facts, PackageSource
+    from dpip.resolver.search.facts import FactRequest, Facts, PackageSource
     from dpip.resolver.search.report import Explanation
-    from dpip.resolver.search.result import Impossible, Pin
+    from dpip.resolver.search.result import Pin
     from dpip.simple.routing import Routes
 
 
@@ -400,41 +400,27 @@ def run_session(
 
     `fetch` is called with a FactRequest; for hints, also with the most seconds that it may take.
     """
-    time = _TimeForHints()
-    session = Session(
-        request, facts, with_hints=with_hints, is_late=time.is_up, on_conflict=on_conflict
-    )
-    while isinstance(outcome := session.run(), NeedMore):
-        if not session.is_impossible:
-            fetch(outcome.needed)
-            continue
-        # There is no solution, and the user has seen why. What is fetched now only serves the
-        # hints.
+    start = monotonic()
+    outcome = run_search(request, facts, fetch)
+    if isinstance(outcome, Solution) or not with_hints:
+        return outcome
+    from dpip.resolver.search import diagnosis  # noqa: PLC0415 - rarely needed
+
+    on_conflict(outcome.explanation)
+    # A hint is found by solving again with a changed request, which takes about as long as the
+    # search did. So hints get as much time as that has taken, within two limits.
+    timeouts, now = Timeouts.from_environment(), monotonic()
+    end = now + min(max(timeouts.hints, now - start), timeouts.longest_hints)
+
+    def fetch_for_hints(needed: FactRequest) -> None:
+        nonlocal end
         try:
-            fetch(outcome.needed, time.left())
+            fetch(needed, max(0.0, end - monotonic()))
         except DpipError:
-            time.end = 0.0  # The explanation matters more than an index that fails now.
-    return outcome
+            end = 0.0  # The explanation matters more than an index that fails now.
 
+    def is_late() -> bool:
+        return monotonic() >= end
 
-class _TimeForHints:
-    """The time for hints begins when it is first asked for, that is, when the search has failed.
-
-    A hint is found by solving again with a changed request, which takes about as long as the search
-    did. So hints get as much time as that has taken, within the two limits in `Timeouts`.
-    """
-
-    def __init__(self) -> None:
-        self.start = monotonic()
-        self.end: float | None = None
-
-    def left(self) -> float:
-        now = monotonic()
-        if self.end is None:
-            timeouts = Timeouts.from_environment()
-            search_took = now - self.start
-            self.end = now + min(max(timeouts.hints, search_took), timeouts.longest_hints)
-        return max(0.0, self.end - now)
-
-    def is_up(self) -> bool:
-        return not self.left()
+    first = outcome.explanation
+    return Impossible(diagnosis.explain(request, first, facts, fetch_for_hints, is_late))

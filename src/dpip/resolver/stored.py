@@ -16,10 +16,10 @@ from dpip.resolver.metadata.direct_url import archive_at
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.resolver.metadata.sdist import UnbuiltSdistReader, static_metadata
 from dpip.resolver.names import version
-from dpip.resolver.resolve import run_session
 from dpip.resolver.search.candidates import Candidates
 from dpip.resolver.search.facts import ProjectPage, Requirement
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
+from dpip.resolver.search.session import run_search
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -56,7 +56,7 @@ def solve_stored(request: ResolveRequest, facts: Facts) -> Solution | Impossible
 
     `facts` must answer every question, if only with an `UnavailableFact`. Raises DpipError.
     """
-    return run_session(request, facts, _no_fetch, with_hints=False)
+    return run_search(request, facts, _no_fetch)
 
 
 def _no_fetch(_needed: FactRequest) -> None:

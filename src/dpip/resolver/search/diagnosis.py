@@ -21,11 +21,12 @@ from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
 from dpip.resolver.search.facts import FactRequest
-from dpip.resolver.search.result import Impossible, NeedMore, Solution
+from dpip.resolver.search.result import Impossible, Solution
+from dpip.resolver.search.session import open_search
 from dpip.resolver.search.suggestions import changes, remarks, without_requirements
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterator, Sequence, Set
+    from collections.abc import Callable, Iterator, Sequence, Set
 
     from dpip.resolver.search.facts import CandidateFile, Dependencies, Facts, UnavailableFact
     from dpip.resolver.search.report import Explanation
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
     from dpip.resolver.search.suggestions import Change
 
     Search = Callable[[], Outcome]
-    OpenSearch = Callable[[ResolveRequest, Facts], Search]
 
 MAX_CONFLICTS = 10
 MAX_TRIALS = 6
@@ -45,12 +45,12 @@ def explain(
     request: ResolveRequest,
     explanation: Explanation,
     facts: Facts,
-    open_search: OpenSearch,
+    fetch: Callable[[FactRequest], None],
     is_late: Callable[[], bool],
-) -> Generator[FactRequest, None, Explanation]:
-    """Yield the facts that are needed, and return the explanation with all conflicts and hints.
+) -> Explanation:
+    """Return the explanation with all conflicts and hints.
 
-    `open_search` returns the `run` method of a new search. `is_late` returns whether time is up.
+    `fetch` adds to `facts`, as for `run_search`. `is_late` returns whether time is up.
     """
     trial_facts = _TrialFacts(facts, is_late)
     found: list[Explanation] = []
@@ -58,7 +58,7 @@ def explain(
     while conflict is not None and len(found) < MAX_CONFLICTS:
         request, explanation = conflict
         tried = list(islice(changes(request, explanation.bounds, facts), MAX_TRIALS))
-        outcomes = yield from _try(tried, trial_facts, open_search)
+        outcomes = _try(tried, trial_facts, fetch)
         conflict = _independent(request, tried, outcomes)
         names = {bound.name for bound in explanation.bounds}
         hints = [*remarks(explanation.bounds, facts)]
@@ -66,28 +66,29 @@ def explain(
         found.append(replace(explanation, hints=tuple(hints[:MAX_HINTS])))
         if conflict is None and not any(isinstance(each, Solution) for each in outcomes):
             rest = without_requirements(request, explanation.bounds)
-            outcomes = yield from _try(rest, trial_facts, open_search)
+            outcomes = _try(rest, trial_facts, fetch)
             conflict = _independent(request, rest, outcomes)
     return replace(found[0], further=tuple(found[1:]))
 
 
 def _try(
-    tried: Sequence[Change], facts: _TrialFacts, open_search: OpenSearch
-) -> Generator[FactRequest, None, list[Outcome]]:
-    """Search with each change, in step. The outcome is NeedMore without enough time, or a build."""
-    searches = [open_search(change.request, facts) for change in tried]
+    tried: Sequence[Change], facts: _TrialFacts, fetch: Callable[[FactRequest], None]
+) -> list[Outcome]:
+    """Search with each change, in step. One that lacks time or a build ends with a FactRequest."""
+    searches = [open_search(change.request, facts).run for change in tried]
     outcomes = [_run(search) for search in searches]
     while True:
-        needed = [outcome.needed for outcome in outcomes if isinstance(outcome, NeedMore)]
+        needed = [outcome for outcome in outcomes if isinstance(outcome, FactRequest)]
         if not any(needed) or facts.is_late():
             return outcomes
-        yield FactRequest(
+        together = FactRequest(
             tuple(dict.fromkeys(name for each in needed for name in each.projects)),
             tuple(dict.fromkeys(file for each in needed for file in each.metadata)),
             tuple(dict.fromkeys(url for each in needed for url in each.direct)),
         )
+        fetch(together)
         outcomes = [
-            _run(search) if isinstance(outcome, NeedMore) else outcome
+            _run(search) if isinstance(outcome, FactRequest) else outcome
             for search, outcome in zip(searches, outcomes, strict=True)
         ]
 
@@ -97,12 +98,11 @@ def _run(search: Search) -> Outcome:
     try:
         outcome = search()
     except (DpipError, _TimeIsUp):
-        return NeedMore(FactRequest())
-    if not isinstance(outcome, NeedMore):
+        return FactRequest()
+    if not isinstance(outcome, FactRequest):
         return outcome
-    needed = outcome.needed
-    wheels = tuple(file for file in needed.metadata if file.kind == "wheel")
-    return NeedMore(FactRequest(needed.projects, wheels, needed.direct))
+    wheels = tuple(file for file in outcome.metadata if file.kind == "wheel")
+    return FactRequest(outcome.projects, wheels, outcome.direct)
 
 
 def _independent(
@@ -137,7 +137,7 @@ def _hints(
         if isinstance(outcome, Impossible):
             if change.request is followed:
                 yield change.text
-        elif isinstance(outcome, NeedMore):
+        elif isinstance(outcome, FactRequest):
             if change.is_useful or not is_solved:
                 yield change.text
         elif not any(pin.name in names and _is_too_old(pin) for pin in outcome.pins):

@@ -4,7 +4,7 @@ The solver is synchronous and does no I/O. When a fact is missing it stops and r
 `FactRequest`: the facts that it needs now, and those that it will probably need next. The caller
 fetches them, in any order, and runs the solver again:
 
-    solve → NeedMore(request) → fetch → solve → … → Solution | Impossible
+    solve → FactRequest → fetch → solve → … → Solution | Impossible
 
 The solver's decisions depend on the facts only, not on the order in which they arrive. For this
 to hold, a `Facts` must return the same fact for the same argument during a whole run.

@@ -6,8 +6,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.resolver.search.facts import FactRequest
+
 if TYPE_CHECKING:
-    from dpip.resolver.search.facts import CandidateFile, Dependencies, FactRequest
+    from dpip.resolver.search.facts import CandidateFile, Dependencies
     from dpip.resolver.search.report import Explanation
 
 
@@ -46,27 +48,13 @@ class Pin(msgspec.Struct, frozen=True):
         return not self.url or self.file.sha256 is not None
 
 
-class Statistics(msgspec.Struct, frozen=True):
-    """Number of versions tried, and of conflicts."""
-
-    tries: int = 0
-    conflicts: int = 0
-
-
 class Solution(msgspec.Struct, frozen=True):
     """Pins, sorted by name (and by version if environments differ)."""
 
     pins: tuple[Pin, ...]
-    statistics: Statistics = Statistics()
     warnings: tuple[str, ...] = ()
     environments: tuple[str, ...] = ()
     """Markers of the parts that were solved separately; empty if there was one part."""
-
-
-class NeedMore(msgspec.Struct, frozen=True):
-    """The solver needs these facts to continue."""
-
-    needed: FactRequest
 
 
 class Impossible(msgspec.Struct, frozen=True):
@@ -75,4 +63,5 @@ class Impossible(msgspec.Struct, frozen=True):
     explanation: Explanation
 
 
-Outcome = Solution | NeedMore | Impossible
+Outcome = Solution | Impossible | FactRequest
+"""Of one step of a search: its result, or the facts that it needs to continue."""

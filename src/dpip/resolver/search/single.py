@@ -9,7 +9,7 @@ from dpip.resolver.search import direct_requirements, report
 from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.prefetch import predict_requests
 from dpip.resolver.search.provider import CandidateFinder, IndexProvider, MissingFacts
-from dpip.resolver.search.result import Impossible, NeedMore, Pin, Solution, Statistics
+from dpip.resolver.search.result import Impossible, Pin, Solution
 from dpip.resolver.solver.pubgrub import NoSolution, Solver
 
 if TYPE_CHECKING:
@@ -42,23 +42,22 @@ class EnvironmentSearch:
         """
         while not self.decided:
             if not self._is_started and (unread := self._start()):
-                return NeedMore(unread)
+                return unread
             try:
                 self.decided = self.solver.run()
             except MissingFacts as missing:
                 met = list(filter(self.provider.finder.has_unread_source, missing.projects))
                 if not met:
-                    return NeedMore(predict_requests(self.provider, self.solver, missing))
+                    return predict_requests(self.provider, self.solver, missing)
                 self._wanted += met
                 self._is_started = False
             except NoSolution as error:
                 return Impossible(report.explain(error.proof, self.provider))
-        statistics = Statistics(self.solver.tries, self.solver.conflicts)
         found = tuple(pins(self.provider, self.decided))
         references = self.provider.finder.direct_references
         virtual = {name for name, direct in references.items() if direct.only_dependencies}
         installed = tuple(pin for pin in found if pin.name not in virtual)
-        return Solution(installed, statistics, warnings(self.provider, self.decided, found))
+        return Solution(installed, warnings(self.provider, self.decided, found))
 
     def _start(self) -> FactRequest | None:
         """Make a new solver, or return the direct references that must be read first."""

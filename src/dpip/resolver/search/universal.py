@@ -37,7 +37,8 @@ from dpip.resolver.markers.algebra import FALSE, PYTHON, TRUE, Cut, and_, and_no
 from dpip.resolver.markers.environment import lower_bounds
 from dpip.resolver.names import wheel_name
 from dpip.resolver.search.environment import Forked
-from dpip.resolver.search.result import Impossible, NeedMore, Pin, Solution, Statistics
+from dpip.resolver.search.facts import FactRequest
+from dpip.resolver.search.result import Impossible, Pin, Solution
 from dpip.resolver.search.single import EnvironmentSearch
 from dpip.resolver.solver.pubgrub import ROOT
 
@@ -242,7 +243,6 @@ class UniversalSearch:
         self.waiting = _split_by_urls(everywhere, request)
         """The parts that are left. The first is being solved."""
         self.solved: list[_SolvedPart] = []
-        self.statistics = Statistics()
         self.warnings: set[str] = set()
         self._search: EnvironmentSearch | None = None
 
@@ -262,7 +262,7 @@ class UniversalSearch:
                 self._search = None
                 self.waiting[:1] = [part for part in fork.parts if isinstance(part, EnvironmentSet)]
                 continue
-            if isinstance(outcome, NeedMore):
+            if isinstance(outcome, FactRequest):
                 return outcome
             if isinstance(outcome, Impossible):
                 return self._add_environment(outcome, environments)
@@ -282,10 +282,6 @@ class UniversalSearch:
     ) -> None:
         needed = pin_markers(search, environments)
         self.solved.append(_SolvedPart(environments, outcome.pins, needed))
-        self.statistics = Statistics(
-            self.statistics.tries + outcome.statistics.tries,
-            self.statistics.conflicts + outcome.statistics.conflicts,
-        )
         self.warnings.update(outcome.warnings)
         del self.waiting[0]
         self._search = None
@@ -314,7 +310,6 @@ class UniversalSearch:
         texts = [algebra.text(part.environments.marker, everywhere) for part in self.solved]
         return Solution(
             tuple(replace(pin, marker=algebra.text(where, everywhere)) for pin, where in ordered),
-            self.statistics,
             tuple(sorted(self.warnings)),
             tuple(texts) if any(texts) else (),
         )

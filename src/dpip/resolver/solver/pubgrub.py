@@ -103,8 +103,6 @@ class Solver:
     def __init__(self, provider: Provider) -> None:
         self.provider = provider
         self.partial = PartialSolution()
-        self.tries = 0
-        """Number of versions tried."""
         self.conflicts = 0
         self._everything: list[Versions] = []
         self._involving: list[list[Incompatibility]] = []
@@ -191,7 +189,6 @@ class Solver:
             unmet = self._add_edge(package, version, edge)
             if unmet is not None:
                 return unmet
-        self.tries += 1
         return None
 
     def _add_edge(self, package: Package, version: Versions, edge: Edge) -> Incompatibility | None:
