@@ -22,7 +22,6 @@ from tests.waiting import until
 from dpip.cli import main
 from dpip.resolver.bootstrap import wheel_install
 from dpip.resolver.errors import BadMetadata
-from dpip.resolver.metadata import cached_records
 from dpip.resolver.metadata import sdist as sources
 from dpip.resolver.metadata.core_metadata import parse
 from dpip.resolver.metadata.isolated_build import BuildProcesses, error_in
@@ -215,11 +214,8 @@ def test_reason_of_a_failed_build(output: str, reason: str) -> None:
     assert error_in(output.splitlines()) == reason
 
 
-def test_failed_builds_are_remembered(
-    index: FixtureIndex,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
+def test_a_failed_build_is_explained_and_tried_again(
+    index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     log = tmp_path / "log"
     backend = f"open({str(log)!r}, 'a').write('x')\nraise RuntimeError('no compiler')\n"
@@ -227,14 +223,7 @@ def test_failed_builds_are_remembered(
     for _ in range(2):
         assert resolve(index, "src") == 1
         assert "RuntimeError: no compiler" in capsys.readouterr().err
-    assert log.read_text() == "x"
-    assert resolve(index, "src", "--refresh") == 1
     assert log.read_text() == "xx"
-    monkeypatch.setenv("CC", "gcc")
-    cached_records.surroundings.cache_clear()
-    assert resolve(index, "src") == 1
-    assert log.read_text() == "xxx", "another environment may have what was missing"
-    cached_records.surroundings.cache_clear()
 
 
 def test_impossible_requirements_are_found_without_builds(

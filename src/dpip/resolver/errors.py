@@ -35,8 +35,6 @@ class BuildFailed(DpipError):
 
     slug = "build-failed"
     side = "theirs"
-    is_repeatable = False
-    """Whether the same archive would fail again on this machine."""
 
 
 class CannotWrite(DpipError):

@@ -246,7 +246,6 @@ class Resolver:
             sdist_reader,
             now=self.now,
             offline=self.config.offline,
-            refresh=self.config.refresh,
             keep_builds=not self.config.builds,
             whole_up_to=self.config.whole_up_to,
         )

@@ -221,9 +221,7 @@ def _failed(where: str, code: int, output: IO[bytes]) -> NoReturn:
     output.seek(max(0, size - MAX_OUTPUT))
     lines = output.read().decode("utf-8", "replace").strip().splitlines()
     reason = error_in(lines)[:MAX_MESSAGE] or f"exit code {code}"
-    error = BuildFailed(f"{where}: build failed: {reason}", output="\n".join(lines[-40:]))
-    error.is_repeatable = code > 0  # A signal comes from outside, such as the end of this run.
-    raise error
+    raise BuildFailed(f"{where}: build failed: {reason}", output="\n".join(lines[-40:]))
 
 
 _ERROR = re.compile(

@@ -5,19 +5,18 @@
 
 If one source fails, the next is tried. A host whose metadata files are mostly missing, or belong to
 something else, is not asked for metadata files for an hour. An error that the author made in the
-metadata is no reason to read it from somewhere else. Such files, and source archives that failed
-to build, are remembered for an hour too.
+metadata is no reason to read it from somewhere else.
 
 A file that cannot be read does not end the resolve. The result is an `UnavailableFact`, and the
 solver goes on to another file or version. Its cause says whether another attempt could help:
 
-    invalid         no: the metadata has an error, or the build has failed by itself
-    build-failed    perhaps: the build was stopped, or could not get what it requires
+    invalid         no: the metadata has an error
+    build-failed    perhaps: the build may lack a compiler, or what it requires
     broken          perhaps: the host has refused the file, or has sent something else
     offline         yes, with a network
 
-Only the first is cached. But if the wheel's host cannot be reached at all, that is raised: an
-outage must not make the solver choose an older version.
+But if the wheel's host cannot be reached at all, that is raised: an outage must not make the solver
+choose an older version.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ if TYPE_CHECKING:
     from dpip.resolver.fetch.downloads import Downloads
     from dpip.resolver.metadata.core_metadata import CoreMetadata
     from dpip.resolver.metadata.sdist import SdistReader
-    from dpip.resolver.search.facts import CandidateFile, Cause
+    from dpip.resolver.search.facts import CandidateFile
 
 DAY = 86400.0
 HOUR = 3600.0
@@ -147,7 +146,6 @@ class MetadataReader:
         *,
         now: float | None = None,
         offline: bool = False,
-        refresh: bool = False,
         keep_builds: bool = True,
         whole_up_to: int = 0,
     ) -> None:
@@ -159,7 +157,6 @@ class MetadataReader:
         self._builder = builder
         self._now = time.time() if now is None else now
         self._offline = offline
-        self._refresh = refresh
         self._memory = HostRangeCache(cache, self._now)
         self._metadata_files = MetadataFileTrust(cache, self._now)
 
@@ -173,20 +170,12 @@ class MetadataReader:
 
     def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a file from the first source that works."""
-        known: Dependencies | UnavailableFact | None = self.cached(file)
-        # --refresh forgets only failures. Dependencies are cached by the hash of their file, and
-        # cannot be out of date.
-        if known is None and not self._refresh and self._is_cacheable(file):
-            known = cached_records.load_failure(self._cache, file, self._now)
+        known = self.cached(file)
         if known is not None:
             return known
         found = self._read(file)
-        if not self._is_cacheable(file):
-            return found
-        if isinstance(found, Dependencies):
+        if isinstance(found, Dependencies) and self._is_cacheable(file):
             cached_records.save(self._cache, file, found)
-        elif found.cause == "invalid":
-            cached_records.save_failure(self._cache, file, found, self._now + HOUR)
         return found
 
     def _read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
@@ -198,8 +187,7 @@ class MetadataReader:
         except NotOffline as error:
             return UnavailableFact("offline", error.message)
         except BuildFailed as error:
-            cause: Cause = "invalid" if error.is_repeatable else "build-failed"
-            return UnavailableFact(cause, error.message)
+            return UnavailableFact("build-failed", error.message)
         except (BadMetadata, BadAnswer, HashMismatch, HttpFailure) as error:
             return UnavailableFact("broken", error.message)
         # So far, BadMetadata has meant that the wrong bytes have arrived. From here on they are the

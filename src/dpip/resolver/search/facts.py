@@ -148,7 +148,7 @@ def split_page_key(key: str) -> tuple[str, str]:
 
 
 Cause = Literal["not-found", "offline", "refused", "broken", "invalid", "build-failed"]
-""""invalid" is final: the metadata was read and has an error, or its build failed by itself."""
+""""invalid" is final: the metadata was read and has an error."""
 
 
 class UnavailableFact(msgspec.Struct, frozen=True):
