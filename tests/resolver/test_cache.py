@@ -22,14 +22,11 @@ def test_cache_persists_between_runs(tmp_path: Path) -> None:
     store = ResolveCache(path)
     store.put_page("url", PAGE)
     store.put_metadata("key", b"record")
-    store.put_host("host:80", "range", 2, until=10.0)
     store.refresh_page("url", 99.0)
     store.close()
     again = ResolveCache(path)
     assert again.page("url") == PAGE._replace(fresh_until=99.0)
     assert again.metadata("key") == b"record"
-    assert again.host("host:80", "range", now=9.0) == 2
-    assert again.host("host:80", "range", now=10.0) is None, "what is known of a host ages"
     assert again.page("other") is None
     again.close()
 

@@ -3,8 +3,9 @@ from __future__ import annotations
 import contextlib
 import io
 import zipfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import IO
+from typing import IO, Any
 
 import pytest
 from tests.resolver.range_server import MANNERS, serving
@@ -15,9 +16,10 @@ from dpip.base.http.transport import Transport
 from dpip.ipfs.archive import zips
 from dpip.ipfs.archive.zips import TAIL
 from dpip.ipfs.errors import InvalidArchive
-from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile, RunRangeMemory
+from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
 from dpip.simple.archive_metadata import wheel_metadata
 
+Remote = Callable[..., RemoteFile]
 NAME = "demo-1.0.dist-info/METADATA"
 TEXT = b"Metadata-Version: 2.1\nName: demo\nVersion: 1.0\n" + b"word " * 800
 
@@ -34,6 +36,16 @@ def wheel(*, before: int = 0, after: int = 0, entries: int = 0) -> bytes:
     return buffer.getvalue()
 
 
+@pytest.fixture
+def remote() -> Iterator[Remote]:
+    with contextlib.closing(Transport()) as transport:
+
+        def opened(url: str, modes: dict[str, RangeMode] | None = None, **more: Any) -> RemoteFile:
+            return RemoteFile(url, transport, {} if modes is None else modes, **more)
+
+        yield opened
+
+
 def metadata(file: RemoteFile) -> bytes:
     """Read METADATA of a wheel behind a URL, and let go of it."""
     with contextlib.closing(file):
@@ -43,35 +55,35 @@ def metadata(file: RemoteFile) -> bytes:
 
 @pytest.mark.parametrize("manner", MANNERS)
 @pytest.mark.parametrize("shape", ["small", "large"])
-def test_reads_a_member_in_every_range_mode(manner: str, shape: str) -> None:
+def test_reads_a_member_in_every_range_mode(remote: Remote, manner: str, shape: str) -> None:
     content = wheel(before=100) if shape == "small" else wheel(before=400_000, after=50_000)
     with serving(content, manner) as server:
-        assert metadata(RemoteFile(server.url)) == TEXT
+        assert metadata(remote(server.url)) == TEXT
 
 
-def test_typical_wheel_takes_one_request() -> None:
+def test_typical_wheel_takes_one_request(remote: Remote) -> None:
     with serving(wheel(before=900_000)) as server:
-        assert metadata(RemoteFile(server.url)) == TEXT
+        assert metadata(remote(server.url)) == TEXT
         assert server.asked == [f"bytes=-{TAIL}"]
 
 
-def test_metadata_at_the_front_takes_one_more_range() -> None:
+def test_metadata_at_the_front_takes_one_more_range(remote: Remote) -> None:
     content = wheel(before=10, after=900_000)
     with serving(content) as server:
-        assert metadata(RemoteFile(server.url)) == TEXT
+        assert metadata(remote(server.url)) == TEXT
         assert len(server.asked) == 2
         assert server.sent < TAIL + 3000
 
 
-def test_large_central_directory_takes_one_more_range() -> None:
+def test_large_central_directory_takes_one_more_range(remote: Remote) -> None:
     content = wheel(before=300_000, entries=5000)
     with serving(content) as server:
-        assert metadata(RemoteFile(server.url)) == TEXT
+        assert metadata(remote(server.url)) == TEXT
         assert len(server.asked) == 2, "the rest of the directory, METADATA with it"
 
 
 @pytest.mark.full
-def test_zip64_and_data_descriptors() -> None:
+def test_zip64_and_data_descriptors(remote: Remote) -> None:
     class NoSeek(io.BytesIO):
         def seekable(self) -> bool:
             return False
@@ -90,42 +102,42 @@ def test_zip64_and_data_descriptors() -> None:
         for number in range(66_000):
             archive.writestr(str(number), b"")
     with serving(buffer.getvalue()) as server:
-        assert metadata(RemoteFile(server.url)) == TEXT
+        assert metadata(remote(server.url)) == TEXT
 
 
-def test_range_mode_of_a_host_is_remembered() -> None:
-    memory = RunRangeMemory()
+def test_range_mode_of_a_host_is_remembered(remote: Remote) -> None:
+    modes: dict[str, RangeMode] = {}
     with serving(wheel(before=500_000), "no-suffix") as server:
-        RemoteFile(server.url, memory=memory, size=len(server.content)).close()
+        remote(server.url, modes, size=len(server.content)).close()
         assert server.asked[0] == f"bytes=-{TAIL}"
         before = len(server.asked)
-        RemoteFile(server.url, memory=memory, size=len(server.content)).close()
+        remote(server.url, modes, size=len(server.content)).close()
         assert len(server.asked) == before + 1, "with the size known, one absolute range is all"
         host = server.url.split("/")[2]
-        assert memory.mode(host) is RangeMode.ABSOLUTE
+        assert modes[host] is RangeMode.ABSOLUTE
 
 
-def test_host_without_ranges_sends_each_file_once() -> None:
-    memory = RunRangeMemory()
+def test_host_without_ranges_sends_each_file_once(remote: Remote) -> None:
+    modes: dict[str, RangeMode] = {}
     with serving(wheel(before=900_000), "no-range") as server:
         for _ in range(2):
-            assert metadata(RemoteFile(server.url, memory=memory)) == TEXT
+            assert metadata(remote(server.url, modes)) == TEXT
         assert server.asked == [f"bytes=-{TAIL}", None]
 
 
-def test_whole_file_is_written_to_the_spool(tmp_path: Path) -> None:
+def test_whole_file_is_written_to_the_spool(remote: Remote, tmp_path: Path) -> None:
     def spool() -> IO[bytes]:
         return (tmp_path / "wheel").open("w+b")
 
     content = wheel(before=100_000)
     with serving(content, "no-range") as server:
-        assert metadata(RemoteFile(server.url, spool=spool)) == TEXT
+        assert metadata(remote(server.url, spool=spool)) == TEXT
     assert (tmp_path / "wheel").read_bytes() == content
 
 
-def test_file_replaced_between_reads_is_an_error() -> None:
+def test_file_replaced_between_reads_is_an_error(remote: Remote) -> None:
     with serving(wheel(before=10, after=400_000)) as server:
-        file = RemoteFile(server.url)
+        file = remote(server.url)
         server.manner = "no-range"
         file._validator = '"another"'
         with pytest.raises(BadAnswer, match="changed"):
@@ -133,19 +145,19 @@ def test_file_replaced_between_reads_is_an_error() -> None:
 
 
 def test_missing_file_does_not_change_the_range_mode() -> None:
-    memory = RunRangeMemory()
+    modes: dict[str, RangeMode] = {}
     with serving(b"") as server:
         transport = Transport(attempts=1)
         with pytest.raises(InvalidArchive):
-            metadata(RemoteFile(server.url, transport, memory=memory))
+            metadata(RemoteFile(server.url, transport, modes))
         transport.close()
-        assert memory.mode(server.url.split("/")[2]) is RangeMode.SUFFIX
+        assert not modes
 
 
-def test_forbidden_file() -> None:
+def test_forbidden_file(remote: Remote) -> None:
     from tests.simple.fixture_index import FixtureIndex
 
     with FixtureIndex() as index:
         with pytest.raises(HttpFailure) as caught:
-            RemoteFile(f"{index.origin}/packages/none-1-py3-none-any.whl")
+            remote(f"{index.origin}/packages/none-1-py3-none-any.whl")
         assert caught.value.status == 404

@@ -27,7 +27,7 @@ from dpip.resolver.bootstrap.download import MAX_TRANSFERS, NETWORK_ERRORS, WHEE
 from dpip.resolver.bootstrap.install import LOCK
 from dpip.resolver.bootstrap.places import cache as launcher_cache
 from dpip.resolver.fetch.downloads import hash_of
-from dpip.resolver.metadata.remote_zip import RemoteFile, RunRangeMemory
+from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
 from dpip.resolver.names import wheel_name
 from dpip.resolver.search.scope import VOLATILE, PythonVersion, SolutionScope, dotted
 
@@ -70,12 +70,12 @@ class RemoteWheels:
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._ranges = RunRangeMemory()
+        self._ranges: dict[str, RangeMode] = {}
 
     @contextmanager
     def open(self, file: CandidateFile) -> Iterator[zipfile.ZipFile]:
         """Yield a wheel as a zip file. Raises the errors of `zipfile` and of requests."""
-        remote = RemoteFile(file.url, self._transport, size=file.size, memory=self._ranges)
+        remote = RemoteFile(file.url, self._transport, self._ranges, size=file.size)
         with closing(remote), zipfile.ZipFile(_Seekable(remote)) as archive:
             yield archive
 

@@ -244,7 +244,6 @@ class Resolver:
             self.cache,
             self.downloads,
             sdist_reader,
-            now=self.now,
             offline=self.config.offline,
             keep_builds=not self.config.builds,
             whole_up_to=self.config.whole_up_to,

@@ -1,11 +1,10 @@
 """Resolve cache: an SQLite file that all dpip processes of a user share.
 
 Everything in it can be fetched again. A damaged file is therefore renamed with a warning and
-replaced, and a failed write does not fail the command. Three tables:
+replaced, and a failed write does not fail the command. Two tables:
 
     pages     parsed project pages with their validators
     metadata  dependency records by file hash, which never expire
-    hosts     which hosts support range requests and have reliable metadata files
 
 The key of a metadata record contains the hash of the file *and* its source (the hash of the
 metadata file if the page gives one, else the index), so that no index can supply metadata for
@@ -41,9 +40,6 @@ CREATE TABLE IF NOT EXISTS pages (
     url TEXT PRIMARY KEY, etag TEXT, modified TEXT, fresh_until REAL NOT NULL,
     digest BLOB NOT NULL, record BLOB NOT NULL);
 CREATE TABLE IF NOT EXISTS metadata (key TEXT PRIMARY KEY, record BLOB NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS hosts (
-    host TEXT NOT NULL, topic TEXT NOT NULL, value INTEGER NOT NULL, until REAL NOT NULL,
-    PRIMARY KEY (host, topic)) WITHOUT ROWID;
 """
 
 
@@ -108,19 +104,6 @@ class ResolveCache:
     def put_metadata(self, key: str, record: bytes) -> None:
         """Store a dependency record."""
         self._write_later("INSERT OR REPLACE INTO metadata VALUES (?, ?)", (key, record))
-
-    def host(self, host: str, topic: str, now: float) -> int | None:
-        """Return the value stored for a host, unless it has expired."""
-        row = self._read_row(
-            "SELECT value FROM hosts WHERE host = ? AND topic = ? AND until > ?", host, topic, now
-        )
-        return row[0] if row else None
-
-    def put_host(self, host: str, topic: str, value: int, until: float) -> None:
-        """Store a value for a host that expires at `until`."""
-        self._write_later(
-            "INSERT OR REPLACE INTO hosts VALUES (?, ?, ?, ?)", (host, topic, value, until)
-        )
 
     def flush(self) -> None:
         """Write pending rows in one transaction."""

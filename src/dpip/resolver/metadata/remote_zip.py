@@ -10,8 +10,8 @@ ranges, there are three modes, tried in this order:
     WHOLE     no range         the whole file is downloaded and kept
 
 The next mode is tried if a response is not the requested range: status 200, 501 or 4xx, another
-range, or a Content-Encoding, which shifts offsets. `memory` stores the mode that a host supports,
-for the next file.
+range, or a Content-Encoding, which shifts offsets. The mode that a host supports is noted in
+`modes`, for the next file.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from __future__ import annotations
 import enum
 import re
 import tempfile
-from typing import IO, TYPE_CHECKING, Protocol
+from typing import IO, TYPE_CHECKING
 
 from dpip.base.http.errors import BadAnswer, HttpFailure
 from dpip.base.http.transport import Request, Transport
@@ -47,60 +47,30 @@ class RangeMode(enum.IntEnum):
     WHOLE = 2
 
 
-class RangeMemory(Protocol):
-    """Remembers the modes that hosts support. `host` is `name:port`."""
-
-    def mode(self, host: str) -> RangeMode:
-        """Return the first mode to try."""
-        ...
-
-    def record(self, host: str, mode: RangeMode) -> None:
-        """Remember that no mode before `mode` works."""
-        ...
-
-
-class RunRangeMemory:
-    """Remembers modes for one run."""
-
-    def __init__(self) -> None:
-        self._modes: dict[str, RangeMode] = {}
-
-    def mode(self, host: str) -> RangeMode:
-        """Return the first mode to try."""
-        return self._modes.get(host, RangeMode.SUFFIX)
-
-    def record(self, host: str, mode: RangeMode) -> None:
-        """Remember that no mode before `mode` works."""
-        self._modes[host] = max(mode, self.mode(host))
-
-
 class RemoteFile:
     """A remote file, read in parts.
 
-    `size`, in bytes, saves a request if suffix ranges do not work. `spool` opens the file in which
-    a whole download is stored, by default a temporary one. Raises HttpFailure, BadAnswer for an
-    inconsistent response, and Unreachable.
+    `modes` has the first mode to try, by `host_of`. `size`, in bytes, saves a request if suffix
+    ranges do not work. `spool` opens the file in which a whole download is stored, by default a
+    temporary one. Raises HttpFailure, BadAnswer for an inconsistent response, and Unreachable.
     """
 
     def __init__(
         self,
         url: str,
-        transport: Transport | None = None,
+        transport: Transport,
+        modes: dict[str, RangeMode],
         *,
         size: int | None = None,
-        memory: RangeMemory | None = None,
         spool: Callable[[], IO[bytes]] = tempfile.TemporaryFile,
     ) -> None:
         self.url = url
-        self._transport = transport or Transport()
-        self._owned = None if transport else self._transport
-        self._memory = memory or RunRangeMemory()
+        self._transport = transport
+        self._modes = modes
         self._spool = spool
-        self._host = ":".join(map(str, origin(url)[1:]))
+        self._host = host_of(url)
         self._size = size
         self._validator: str | None = None
-        self._start = 0
-        self._cached = b""
         self._parts: dict[int, bytes] = {}
         self._whole: IO[bytes] | None = None
         try:
@@ -126,11 +96,9 @@ class RemoteFile:
         return self._bytes(start, stop) if start < stop else b""
 
     def close(self) -> None:
-        """Close the spool file, and the transport if this object opened it."""
+        """Close the spool file."""
         if self._whole is not None:
             self._whole.close()
-        if self._owned is not None:
-            self._owned.close()
         self._parts.clear()
 
     # -- parts in memory
@@ -168,13 +136,17 @@ class RemoteFile:
     # -- requests
 
     def _open(self) -> None:
-        mode = self._memory.mode(self._host)
+        mode = self._modes.get(self._host, RangeMode.SUFFIX)
         if mode is RangeMode.SUFFIX and self._request_suffix():
             return
         if self._whole is None and mode is not RangeMode.WHOLE:
             self._request_end()
         if self._whole is None and not self._parts:
             self._request_whole()
+
+    def _remember(self, mode: RangeMode) -> None:
+        """Note that no mode before `mode` works with this host."""
+        self._modes[self._host] = max(mode, self._modes.get(self._host, mode))
 
     def _send(self, byte_range: str | None) -> Response:
         headers = {"Accept-Encoding": "identity"}
@@ -195,7 +167,7 @@ class RemoteFile:
         # A suffix range ends at the end of the file, so it gives the size even without a total.
         self._size = first + len(data) if total is None else total
         if len(data) != min(TAIL, self._size) or first + len(data) != self._size:
-            self._memory.record(self._host, RangeMode.ABSOLUTE)
+            self._remember(RangeMode.ABSOLUTE)
             return False
         self._validator = _strong(response.headers)
         self._add_part(first, data)
@@ -234,7 +206,7 @@ class RemoteFile:
                 f"{without_credentials(self.url)}: the file changed during the download"
             )
         if status != 416:  # 416 is about this file, not about the host
-            self._memory.record(self._host, mode)
+            self._remember(mode)
         if status != 200:
             return
         length = response.headers.get("content-length", "")
@@ -243,7 +215,7 @@ class RemoteFile:
             claims = "bytes" in response.headers.get("accept-ranges", "").lower()
             if mode is RangeMode.ABSOLUTE and claims and self._size > SMALL_FILE:
                 return
-        self._memory.record(self._host, RangeMode.WHOLE)
+        self._remember(RangeMode.WHOLE)
         self._save_whole(response)
 
     def _request_whole(self) -> None:
@@ -259,6 +231,11 @@ class RemoteFile:
             size += target.write(chunk)
         self._size, self._whole = size, target
         self._parts.clear()
+
+
+def host_of(url: str) -> str:
+    """Return the host of a URL as `name:port`."""
+    return ":".join(map(str, origin(url)[1:]))
 
 
 def _partial(response: Response, limit: int) -> tuple[int, bytes, int | None] | None:

@@ -4,7 +4,7 @@
     `remote_zip.py`) → the whole wheel, which is kept as a download; for source archives `sdist.py`
 
 If one source fails, the next is tried. A host whose metadata files are mostly missing, or belong to
-something else, is not asked for metadata files for an hour. An error that the author made in the
+something else, is not asked for them again in this run. An error that the author made in the
 metadata is no reason to read it from somewhere else.
 
 A file that cannot be read does not end the resolve. The result is an `UnavailableFact`, and the
@@ -23,8 +23,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-import threading
-import time
+from collections import Counter
 from contextlib import ExitStack
 from hashlib import sha256
 from pathlib import Path
@@ -38,7 +37,7 @@ from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
 from dpip.resolver.metadata import cached_records, core_metadata, records
 from dpip.resolver.metadata.local_archives import wheel_metadata
-from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
+from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile, host_of
 from dpip.resolver.names import file_version, normalize, wheel_name
 from dpip.resolver.search.facts import Dependencies, UnavailableFact
 from dpip.simple import archive_metadata
@@ -53,79 +52,8 @@ if TYPE_CHECKING:
     from dpip.resolver.metadata.sdist import SdistReader
     from dpip.resolver.search.facts import CandidateFile
 
-DAY = 86400.0
-HOUR = 3600.0
 DISTRUSTED = -1_000_000
-"""A balance of `MetadataFileTrust` that the correct files of one run cannot make up for."""
-
-
-class HostRangeCache:
-    """Remembers in the cache which range requests a host supports. Implements `RangeMemory`."""
-
-    def __init__(self, cache: ResolveCache, now: float) -> None:
-        self._cache = cache
-        self._now = now
-        self._modes: dict[str, RangeMode] = {}
-
-    def mode(self, host: str) -> RangeMode:
-        """Return the first mode to try."""
-        if host not in self._modes:
-            self._modes[host] = RangeMode(self._cache.host(host, "range", self._now) or 0)
-        return self._modes[host]
-
-    def record(self, host: str, mode: RangeMode) -> None:
-        """Remember for a day that no mode before `mode` works."""
-        if mode > self.mode(host):
-            self._modes[host] = mode
-            self._cache.put_host(host, "range", int(mode), self._now + DAY)
-
-
-class MetadataFileTrust:
-    """Remembers in the cache for an hour which hosts have unreliable metadata files.
-
-    A host that copies the pages of another index may promise metadata files that it does not have.
-    Then each wheel would cost a request in vain. But a few missing files among many are no reason
-    to give up the cheapest source, so both are counted.
-    """
-
-    def __init__(self, cache: ResolveCache, now: float) -> None:
-        self._cache = cache
-        self._now = now
-        self._lock = threading.Lock()
-        self._balance: dict[str, int] = {}
-        """Files received minus files missing, by host. Below zero the host is not asked again."""
-
-    def is_trusted(self, host: str) -> bool:
-        """Return whether to ask a host for metadata files."""
-        with self._lock:
-            return self._balance_of(host) >= 0
-
-    def record_success(self, host: str) -> None:
-        """Count a correct file."""
-        self._add(host, 1)
-
-    def record_missing(self, host: str) -> None:
-        """Count a file that the page promises but the host does not have."""
-        self._add(host, -1)
-
-    def record_mismatch(self, host: str) -> None:
-        """Stop asking a host after a file with a wrong hash or wrong content."""
-        self._add(host, DISTRUSTED)
-
-    def _balance_of(self, host: str) -> int:
-        if host not in self._balance:
-            known = self._cache.host(host, "no-metadata", self._now)
-            self._balance[host] = DISTRUSTED if known else 0
-        return self._balance[host]
-
-    def _add(self, host: str, change: int) -> None:
-        with self._lock:
-            before = self._balance_of(host)
-            self._balance[host] = after = before + change
-        # Later runs only need the verdict. It can turn back, because requests that were sent before
-        # it fell may still succeed.
-        if (before < 0) != (after < 0):
-            self._cache.put_host(host, "no-metadata", int(after < 0), self._now + HOUR)
+"""A balance of metadata files that the correct files of one run cannot make up for."""
 
 
 class MetadataReader:
@@ -144,7 +72,6 @@ class MetadataReader:
         downloads: Downloads,
         builder: Callable[[], SdistReader],
         *,
-        now: float | None = None,
         offline: bool = False,
         keep_builds: bool = True,
         whole_up_to: int = 0,
@@ -155,10 +82,15 @@ class MetadataReader:
         self._cache = cache
         self._downloads = downloads
         self._builder = builder
-        self._now = time.time() if now is None else now
         self._offline = offline
-        self._memory = HostRangeCache(cache, self._now)
-        self._metadata_files = MetadataFileTrust(cache, self._now)
+        self._range_modes: dict[str, RangeMode] = {}
+        self._balance: Counter[str] = Counter()
+        """Metadata files received minus those missing, by host. Below zero it is not asked again.
+
+        A host that copies the pages of another index may promise metadata files that it does not
+        have. Then each wheel would cost a request in vain. But a few missing files among many are
+        no reason to give up the cheapest source, so both are counted.
+        """
 
     def cached(self, file: CandidateFile) -> Dependencies | None:
         """Return the cached dependencies of a file, or None."""
@@ -217,7 +149,7 @@ class MetadataReader:
                 return identified(text, file)
             except BadMetadata:
                 # It is no metadata, or that of another release. The wheel itself may be fine.
-                self._metadata_files.record_mismatch(_host(file.url))
+                self._balance[host_of(file.url)] = DISTRUSTED
         # Without a hash, the download would not be found again.
         if file.sha256 and file.size and file.size <= self._whole_up_to:
             path, _ = self._downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
@@ -228,15 +160,15 @@ class MetadataReader:
 
     def _metadata_file(self, file: CandidateFile) -> bytes | None:
         """Return the wheel's metadata file, or None if the wheel itself must be read."""
-        host = _host(file.url)
-        if file.metadata_sha256 is None or not self._metadata_files.is_trusted(host):
+        host = host_of(file.url)
+        if file.metadata_sha256 is None or self._balance[host] < 0:
             return None
         # A link may end in `#sha256=…`; the suffix belongs to the path before it.
         url = file.url.partition("#")[0] + ".metadata"
         try:
             with self._transport.send(Request(url, {"Accept-Encoding": "gzip"})) as response:
                 if response.status != 200:
-                    self._metadata_files.record_missing(host)
+                    self._balance[host] -= 1
                     return None
                 text = response.read(core_metadata.MAX_SIZE)
         except (BadAnswer, NotOffline, Unreachable):
@@ -245,9 +177,9 @@ class MetadataReader:
             return None
         # A page may offer a metadata file without giving its hash (PEP 658).
         if file.metadata_sha256 not in {"", sha256(text).hexdigest()}:
-            self._metadata_files.record_mismatch(host)
+            self._balance[host] = DISTRUSTED
             return None
-        self._metadata_files.record_success(host)
+        self._balance[host] += 1
         return text
 
     # -- the wheel itself
@@ -264,12 +196,9 @@ class MetadataReader:
                 whole = Path(stack.enter_context(directory)) / "wheel"
                 return whole.open("w+b")
 
+            url = file.url.partition("#")[0]
             remote = RemoteFile(
-                file.url.partition("#")[0],
-                self._transport,
-                size=file.size,
-                memory=self._memory,
-                spool=spool,
+                url, self._transport, self._range_modes, size=file.size, spool=spool
             )
             # The reader of wheels does no I/O: it names the ranges that it needs, and `zips.run`
             # gets them.
@@ -327,7 +256,3 @@ def is_readable(url: str) -> bool:
     except ValueError:
         return False
     return scheme in {"http", "https"} and bool(host)
-
-
-def _host(url: str) -> str:
-    return ":".join(map(str, origin(url)[1:]))
