@@ -51,7 +51,6 @@ def test_damaged_cache_is_replaced_with_a_warning(tmp_path: Path, damage: str) -
     for number in range(500):
         assert store.metadata(str(number)) in {None, b"x" * 500}
     store.put_metadata("new", b"fact")
-    store.flush()
     assert store.metadata("new") == b"fact"
     store.close()
     assert len(said) == 1
@@ -65,7 +64,6 @@ def test_unwritable_directory_does_not_fail(tmp_path: Path) -> None:
     said: list[str] = []
     store = ResolveCache(tmp_path / "file" / "facts.sqlite", warn=said.append)
     store.put_metadata("key", b"record")
-    store.flush()
     assert store.metadata("key") == b"record"
     store.close()
     assert len(said) == 1
@@ -78,8 +76,6 @@ from dpip.resolver.fetch.cache import ResolveCache
 store = ResolveCache(Path(sys.argv[1]))
 for number in range(300):
     store.put_metadata(f"{sys.argv[2]} {number}", sys.argv[2].encode())
-    if number % 10 == 0:
-        store.flush()
 store.close()
 """
 
@@ -139,5 +135,4 @@ def test_threads_share_a_cache_and_may_write_after_close(tmp_path: Path) -> None
         thread.join()
     store.close()
     store.put_metadata("late", b"fact")
-    store.flush()
     assert store.metadata("late") is None

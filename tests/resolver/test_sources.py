@@ -124,7 +124,6 @@ def test_cached_metadata_is_not_requested_again(
     resolver: Resolver, index: FixtureIndex, tmp_path: Path
 ) -> None:
     solve(resolver, "app")
-    resolver.cache.flush()
     index.requests.clear()
     again = new_resolver(index, tmp_path)
     solve(again, "app")
@@ -141,7 +140,6 @@ def test_dynamic_sdist_is_built(resolver: Resolver, index: FixtureIndex, tmp_pat
     index.add("src", dynamic_sdist())
     assert versions(solve(resolver, "src")) == {"src": "1.0", "lib": "2.0"}
     assert asked(index, "helper-1.0-py3-none-any.whl") == 1
-    resolver.cache.flush()
     index.requests.clear()
     again = new_resolver(index, tmp_path)
     solve(again, "src")
@@ -192,7 +190,6 @@ def test_metadata_cache_is_separate_for_each_index(
 ) -> None:
     index.switches.metadata = False
     solve(resolver, "lib")
-    resolver.cache.flush()
     page = resolver.indexes.project("lib")
     assert not isinstance(page, UnavailableFact)
     elsewhere = msgspec.structs.replace(page.files[0][0], index="https://another.example/simple/")

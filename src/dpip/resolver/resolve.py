@@ -192,7 +192,7 @@ class Resolver:
             return wheel.replace(target / wheel.name)
 
     def close(self) -> None:
-        """Stop, and write the cache."""
+        """Stop, and close the cache."""
         self.stop()
         self.cache.close()
 
