@@ -21,7 +21,6 @@ from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.cli.command_table import COMMANDS
 from dpip.features.guard.guarantees import GUARANTEES, Cell, Outcome, Way
-from dpip.resolver.formats.lockfile import JSON_FIELDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -94,11 +93,6 @@ def commands() -> list[str]:
     return [_row(f"`dpip {name}`", summary) for name, (_, summary) in sorted(COMMANDS.items())]
 
 
-def json_fields() -> list[str]:
-    """Return a row for each field of `dpip resolve --format json`."""
-    return [_row(f"`{name}`", *about) for name, about in JSON_FIELDS.items()]
-
-
 def guarantees() -> list[str]:
     """Return a row for each rule and source."""
     rows = dict.fromkeys((cell.rule, cell.source) for cell in GUARANTEES)
@@ -115,7 +109,6 @@ def _table(rows: Callable[[], list[str]], *head: str) -> Callable[[], list[str]]
 
 
 GENERATED = {
-    "resolve-json": _table(json_fields, "field", "type", "meaning"),
     "errors": _table(errors, "slug", "exit code", "what happened", "what to do"),
     "commands": _table(commands, "command", "does"),
     "guarantees": _table(guarantees, "rule", "the file comes from", *Way),

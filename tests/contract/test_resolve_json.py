@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from typing import Any
 
-from dpip.resolver.formats.lockfile import JSON_FIELDS, as_json
+from tests.programs import ROOT
+
+from dpip.resolver.formats.lockfile import as_json
 from dpip.resolver.search.facts import CandidateFile, Dependencies
 from dpip.resolver.search.result import Pin, Solution
 
@@ -56,5 +59,6 @@ def test_json_fields_are_unchanged() -> None:
 
 
 def test_the_reference_has_each_field_with_its_type() -> None:
-    documented = {name: kind.partition(",")[0] for name, (kind, _) in JSON_FIELDS.items()}
+    page = (ROOT / "docs/reference/resolve-json.md").read_text("utf-8")
+    documented = dict(re.findall(r"(?m)^\| `(.+?)` \| (\w+)", page))
     assert documented == dict(fields(PROMISED))

@@ -89,39 +89,11 @@ def hashes_of(pin: Pin) -> list[str]:
     return sorted({*pin.kept_hashes, *(file.sha256 for file in pin.files if file.sha256)})
 
 
-_FILE_FIELDS = {
-    "filename": ("string, optional", "Name of the file"),
-    "url": ("string", "URL or path of the file; as you wrote it, for a direct requirement"),
-    "sha256": ("string, optional", "SHA-256 of the file, in hexadecimal"),
-    "size": ("integer, optional", "Size of the file in bytes"),
-    "metadata_sha256": ("string, optional", "SHA-256 of the file's core metadata"),
-}
-_PACKAGE_FIELDS = {
-    "name": ("string", "Normalized name"),
-    "version": ("string", "The chosen version"),
-    **_FILE_FIELDS,
-    "marker": ("string, optional", "With `--universal`: the environments that need it"),
-    "extras": ("array, optional", "Names of the requested extras"),
-    "requires_python": ("string, optional", "The Python versions that it supports"),
-    "direct": ("boolean, optional", "True if it was required by URL or path"),
-    "editable": ("boolean, optional", "True if it was required with `-e`"),
-    "index": ("string, optional", "URL of the index that lists it"),
-    "requires": ("array", "Names of the packages that it requires"),
-    "wanted_by": ("array", "Names of the packages, and places in your input, that require it"),
-    "files": ("array, optional", "With `--generate-hashes` or `--universal`: all its files"),
-    **{f"files[].{name}": about for name, about in _FILE_FIELDS.items()},
-}
-JSON_FIELDS = {
-    "version": ("integer", "Version of this format: 1"),
-    "environments": ("array, optional", "Markers of environments that were resolved separately"),
-    "packages": ("array", "The pins, sorted by name, each with the file to install"),
-    **{f"packages[].{name}": about for name, about in _PACKAGE_FIELDS.items()},
-}
-"""Type and meaning of what `as_json` writes, for the reference. Fields may only be added."""
-
-
 def as_json(solution: Solution, *, all_files: bool = False) -> str:
-    """Return the solution as a JSON object. `version` is that of the format."""
+    """Return the solution as a JSON object. `version` is that of the format.
+
+    Fields may only be added, and docs/reference/resolve-json.md describes each.
+    """
     packages = [_package(pin, all_files=all_files) for pin in solution.pins]
     body: dict[str, Any] = {"version": 1, "packages": packages}
     if solution.environments:
