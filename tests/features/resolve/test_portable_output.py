@@ -36,11 +36,7 @@ STOOL = wheel("stool", "1.0")
         ("-e app @ file:///${PROJECT_ROOT}/lib", "-e file:///${PROJECT_ROOT}/lib", "../lib"),
         (f"wheels/{STOOL.filename}", f"wheels/{STOOL.filename}", f"../wheels/{STOOL.filename}"),
         ("-f wheels\nstool", "--find-links wheels\n\nstool==1.0", f"../wheels/{STOOL.filename}"),
-        (
-            "-e . --config-settings editable_mode=compat",
-            "-e . \\\n    --config-settings editable_mode=compat",
-            "..",
-        ),
+        ("-e . --config-settings editable_mode=compat", "-e .", ".."),
     ],
 )
 def test_paths_stay_relative(checkout: Checkout, line: str, written: str, path: str) -> None:

@@ -207,7 +207,7 @@ class _File(msgspec.Struct):
     def add(
         self, given: UserRequirement, options: list[tuple[str, str]], *, constraints: bool
     ) -> None:
-        hashes, settings = [], []
+        hashes = []
         for option, value in options:
             if option not in REQUIREMENT_OPTIONS:
                 self.inputs.warnings.append(
@@ -215,17 +215,9 @@ class _File(msgspec.Struct):
                 )
             elif option == "--hash":
                 hashes.append(self.expand(value).lower())
-            elif option == "--global-option":
-                self.inputs.warnings.append(f"{given.origin}: {option} is ignored")
             else:
-                settings.append(value)
-        if any(not each.startswith("editable") for each in settings):
-            self.inputs.warnings.append(
-                f"{given.origin}: --config-settings is written out, but not used in builds"
-            )
-        given = msgspec.structs.replace(
-            given, hashes=tuple(hashes), config_settings=tuple(settings)
-        )
+                self.inputs.warnings.append(f"{given.origin}: {option} is ignored")
+        given = msgspec.structs.replace(given, hashes=tuple(hashes))
         (self.inputs.constraints if constraints else self.inputs.requirements).append(given)
 
     def expand(self, text: str) -> str:
