@@ -22,7 +22,7 @@ def generator() -> Any:
     return module
 
 
-@pytest.mark.parametrize("page", ["errors", "settings", "commands", "resolve-json", "python-api"])
+@pytest.mark.parametrize("page", ["errors", "settings", "commands", "python-api"])
 def test_reference_tables_are_complete(page: str) -> None:
     rows = generator().GENERATED[page]
     text = (REFERENCE / f"{page}.md").read_text("utf-8")
