@@ -3,17 +3,19 @@ from __future__ import annotations
 import random
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.transport import Request, Response, Transport
+from dpip.resolver.config import IndexConfig
 from dpip.resolver.fetch.cache import ResolveCache
 from dpip.resolver.formats import lockfile
 from dpip.resolver.formats.requirement import parse
 from dpip.resolver.markers.environment import current_target
-from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver.resolve import Resolver
 from dpip.resolver.search.facts import ProjectPage
 from dpip.resolver.search.request import ResolveRequest as Question
 from dpip.resolver.search.request import UserRequirement
@@ -51,10 +53,9 @@ def test_order_of_responses_does_not_change_the_output(tmp_path: Path) -> None:
 
 
 def solve(index: FixtureIndex, directory: Path, seed: int) -> str:
-    resolver = Resolver(IndexConfig((index.url,)), ResolveCache(None), directory, time.time())
-    for part in (resolver, resolver.indexes):
-        name = "transport" if part is resolver else "_transport"
-        setattr(part, name, Jittery(getattr(part, name), seed))
+    jittery: Any = Jittery(Transport(), seed)
+    config = IndexConfig((index.url,))
+    resolver = Resolver(config, ResolveCache(None), directory, time.time(), transport=jittery)
     outcome = resolver.solve(Question((UserRequirement(parse("root")),), current_target()))
     resolver.close()
     assert isinstance(outcome, Solution)

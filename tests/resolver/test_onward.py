@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from queue import Queue
+from typing import Any
 from unittest.mock import patch
 
 from tests.resolver.indexes import LINUX, World, given
@@ -25,7 +26,6 @@ class Served:
     def __init__(self, world: World) -> None:
         self.world = world
         self.asked: list[str] = []
-        self.metadata = self
 
     def project(self, name: str) -> ProjectPage | UnavailableFact:
         self.asked.append(name)
@@ -41,8 +41,8 @@ class Served:
 
 def after_one_round(world: World, *texts: str) -> list[str]:
     """Return what is asked for although the solver has only had its first turn."""
-    served = Served(world)
-    gathered = FactFetcher(served, served)  # type: ignore[arg-type]
+    served: Any = Served(world)
+    gathered = FactFetcher(served, served, lambda: served, lambda *_: None)
     outcome = open_search(ResolveRequest(given(*texts), LINUX), gathered).run()
     assert isinstance(outcome, FactRequest)
     jobs, submit = Queue[None](), WorkerPool.submit
@@ -59,7 +59,7 @@ def after_one_round(world: World, *texts: str) -> list[str]:
         gathered.fetch(outcome)
         jobs.join()
     gathered.close()
-    return served.asked
+    return list(served.asked)
 
 
 def test_facts_trigger_follow_up_requests() -> None:

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from tests.simple.fixture_index import Archive, FixtureIndex, _tar_bytes, sdist, wheel
 
+from dpip.resolver.config import IndexConfig
 from dpip.resolver.download_pins import download
 from dpip.resolver.errors import HashMismatch, MetadataDiffers
 from dpip.resolver.fetch.cache import ResolveCache
@@ -17,7 +18,7 @@ from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import core_metadata
 from dpip.resolver.metadata.records import parse_requirement
 from dpip.resolver.metadata.sdist import UnbuiltSdistReader
-from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver.resolve import Resolver
 from dpip.resolver.search.facts import Dependencies, DirectReference, UnavailableFact
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
 from dpip.resolver.search.result import Solution
@@ -115,7 +116,7 @@ def test_missing_metadata_file(index: FixtureIndex, tmp_path: Path) -> None:
     page = resolver.facts.project("app") or resolver.indexes.project("app")
     assert not isinstance(page, UnavailableFact)
     index.switches.metadata = False
-    assert isinstance(resolver.metadata.read(page.files[0][0]), Dependencies)
+    assert isinstance(resolver.readers.metadata.read(page.files[0][0]), Dependencies)
     assert asked(index, ".metadata") == 1
     resolver.close()
 
@@ -156,10 +157,10 @@ def test_failed_build_names_the_archive(
     index.add("src", dynamic_sdist(backend))
     page = resolver.indexes.project("src")
     assert not isinstance(page, UnavailableFact)
-    found = resolver.metadata.read(page.files[0][0])
+    found = resolver.readers.metadata.read(page.files[0][0])
     assert isinstance(found, UnavailableFact)
     assert "src-1.0.tar.gz" in found.detail
-    assert resolver.metadata.cached(page.files[0][0]) is None
+    assert resolver.readers.metadata.cached(page.files[0][0]) is None
 
 
 @pytest.mark.parametrize(
@@ -181,8 +182,8 @@ def test_metadata_of_another_project_is_rejected(
     index.add("bad", replace(good, content=content, metadata=text))
     page = resolver.indexes.project("bad")
     assert not isinstance(page, UnavailableFact)
-    assert isinstance(resolver.metadata.read(page.files[0][0]), UnavailableFact)
-    assert resolver.metadata.cached(page.files[0][0]) is None
+    assert isinstance(resolver.readers.metadata.read(page.files[0][0]), UnavailableFact)
+    assert resolver.readers.metadata.cached(page.files[0][0]) is None
 
 
 def test_metadata_cache_is_separate_for_each_index(
@@ -193,8 +194,8 @@ def test_metadata_cache_is_separate_for_each_index(
     page = resolver.indexes.project("lib")
     assert not isinstance(page, UnavailableFact)
     elsewhere = msgspec.structs.replace(page.files[0][0], index="https://another.example/simple/")
-    assert resolver.metadata.cached(page.files[0][0]) is not None
-    assert resolver.metadata.cached(elsewhere) is None
+    assert resolver.readers.metadata.cached(page.files[0][0]) is not None
+    assert resolver.readers.metadata.cached(elsewhere) is None
 
 
 def test_downloaded_files_are_verified_and_reused(
@@ -262,18 +263,18 @@ def test_direct_references(resolver: Resolver, index: FixtureIndex, tmp_path: Pa
     git(tree, "add", ".")
     git(tree, "commit", "--quiet", "-m", "one")
     commit = git(tree, "rev-parse", "HEAD")
-    found = resolver.direct_urls.read(tree.as_uri())
+    found = resolver.readers.direct_urls.read(tree.as_uri())
     assert isinstance(found, DirectReference)
     assert str(found.dependencies.requires[0]) == "lib<2"
     for revision in ("", "@main", f"@{commit}"):
-        found = resolver.direct_urls.read(f"git+{tree.as_uri()}{revision}")
+        found = resolver.readers.direct_urls.read(f"git+{tree.as_uri()}{revision}")
         assert isinstance(found, DirectReference), found
         assert found.file.url.endswith(f"@{commit}")
     archive = index.projects["app"][0]
-    found = resolver.direct_urls.read(f"{index.origin}/packages/{archive.filename}")
+    found = resolver.readers.direct_urls.read(f"{index.origin}/packages/{archive.filename}")
     assert isinstance(found, DirectReference)
     assert found.file.sha256 == archive.sha256
-    missing = resolver.direct_urls.read((tmp_path / "none").as_uri())
+    missing = resolver.readers.direct_urls.read((tmp_path / "none").as_uri())
     assert isinstance(missing, UnavailableFact)
 
 

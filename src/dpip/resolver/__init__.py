@@ -62,12 +62,12 @@ __all__ = [
 ]
 
 _MODULES = {
-    "BuildOptions": "metadata.isolated_build",
+    "BuildOptions": "config",
     "Explanation": "search.report",
     "Impossible": "search.result",
-    "IndexConfig": "resolve",
+    "IndexConfig": "config",
     "Pin": "search.result",
-    "ProxyKind": "fetch.project_pages",
+    "ProxyKind": "config",
     "ResolveCache": "fetch.cache",
     "ResolveRequest": "search.request",
     "Resolver": "resolve",

@@ -1,7 +1,6 @@
+from dpip.resolver.config import BuildOptions, IndexConfig, ProxyKind
 from dpip.resolver.fetch.cache import ResolveCache
-from dpip.resolver.fetch.project_pages import ProxyKind
-from dpip.resolver.metadata.isolated_build import BuildOptions
-from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver.resolve import Resolver
 from dpip.resolver.search.report import Explanation
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
 from dpip.resolver.search.result import Impossible, Pin, Solution

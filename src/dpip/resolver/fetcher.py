@@ -22,7 +22,7 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
 from dpip.base.threads import WorkerPool
@@ -34,7 +34,7 @@ from dpip.resolver.search.requirement_chain import PROJECT_KEY
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Sequence
 
-    from dpip.resolver.fetch.project_pages import ProjectPages, SharedPages
+    from dpip.resolver.fetch.project_pages import ProjectPages
     from dpip.resolver.metadata.direct_url import DirectUrlReader
     from dpip.resolver.metadata.sources import MetadataReader
     from dpip.resolver.search.facts import (
@@ -53,38 +53,23 @@ BATCH_DELAY = 0.002
 """Seconds to wait for further facts before the solver runs again, which takes about as long."""
 
 
-class DependencyReaders(Protocol):
-    """Reads what packages require. A reader is asked for only when it is needed.
-
-    The `Resolver` has those of a run. Each build has its own, see `BuildRequirements`.
-    """
-
-    @property
-    def metadata(self) -> MetadataReader:
-        """Reads the files that an index lists."""
-        ...
-
-    @property
-    def direct_urls(self) -> DirectUrlReader:
-        """Reads direct references."""
-        ...
-
-
 class FactFetcher:
     """The `Facts` of one run, read by one thread and written by many.
 
-    `progress` is called with the numbers of facts requested and received.
+    `direct_urls` returns the reader of direct references, which is slow to import. `progress` is
+    called with the numbers of facts requested and received.
     """
 
     def __init__(
         self,
-        pages: ProjectPages | SharedPages,
-        readers: DependencyReaders,
-        *,
-        progress: Callable[[int, int], Any] = lambda _requested, _received: None,
+        pages: ProjectPages,
+        metadata: MetadataReader,
+        direct_urls: Callable[[], DirectUrlReader],
+        progress: Callable[[int, int], Any],
     ) -> None:
         self._pages = pages
-        self._readers = readers
+        self._metadata = metadata
+        self._direct_urls = direct_urls
         self._workers = WorkerPool(MAX_CONCURRENT)
         self._progress = progress
         self._facts: dict[Hashable, Any] = {}
@@ -108,7 +93,7 @@ class FactFetcher:
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
         """Return the dependencies of a listed file, if they were fetched or are cached."""
         found: Dependencies | UnavailableFact | None = self._lookup(
-            ("file", file.url), lambda: self._readers.metadata.cached(file)
+            ("file", file.url), lambda: self._metadata.cached(file)
         )
         return found
 
@@ -161,11 +146,11 @@ class FactFetcher:
             for name in follow_up.next_projects(record) if follow_up else ():
                 self._fetch_page(name, follow_up)
 
-        read = partial(self._readers.metadata.read, file)
+        read = partial(self._metadata.read, file)
         return self._start(("file", file.url), read, _project_of(file.filename), then)
 
     def _fetch_direct(self, url: str) -> Hashable:
-        return self._start(("direct", url), partial(self._readers.direct_urls.read, url))
+        return self._start(("direct", url), partial(self._direct_urls().read, url))
 
     def _lookup(self, key: Hashable, load: Callable[[], Any]) -> Any:
         """Return a fact from memory, else from the cache through `load`, else None."""

@@ -3,15 +3,14 @@
 The search does no I/O: it runs until it lacks a fact, and says which. `run_session` is the loop
 that fetches these and lets it go on. `Resolver` owns the parts that do the fetching:
 
-    facts (`fetcher.py`) ─┬─ indexes ────── project pages
-                          ├─ metadata ───── dependencies of listed files ─┐
-                          └─ direct_urls ── folders, URLs, repositories ──┴─ sdist_reader
+    facts (`fetcher.py`) ─┬─ indexes ──────────── project pages
+                          └─ readers ─┬─ metadata ───── dependencies of listed files ─┐
+                                      └─ direct_urls ── folders, URLs, repositories ──┴─ sdists
 
 The last may have to build a source archive to learn its dependencies. A build has requirements of
-its own, so a resolve can contain further resolves, see `BuildRequirements`.
+its own, so a resolve can contain further resolves, see `DependencyReaders`.
 
-Each part is created on first use, and the slow ones are imported only then: most resolves meet no
-direct reference, and build nothing.
+The last two are imported on first use: most resolves meet no direct reference, and build nothing.
 """
 
 from __future__ import annotations
@@ -20,16 +19,15 @@ from functools import cached_property
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-import msgspec
-
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Transport
 from dpip.base.timeouts import Timeouts
 from dpip.resolver import download_pins
+from dpip.resolver.config import BuildOptions, IndexConfig, ProxyKind
 from dpip.resolver.errors import BuildFailed
 from dpip.resolver.fetch.downloads import Downloads
-from dpip.resolver.fetch.find_links import FindLinks, is_on_disk
-from dpip.resolver.fetch.project_pages import ProjectPages, ProxyKind, SharedPages
+from dpip.resolver.fetch.find_links import is_on_disk
+from dpip.resolver.fetch.project_pages import ProjectPages
 from dpip.resolver.fetcher import FactFetcher
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import records
@@ -46,51 +44,21 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
 
-    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.resolver.fetch.cache import ResolveCache
     from dpip.resolver.metadata.direct_url import DirectUrlReader
-    from dpip.resolver.metadata.isolated_build import BuildOptions, BuildProcesses
+    from dpip.resolver.metadata.isolated_build import BuildProcesses
     from dpip.resolver.metadata.sdist import SdistReader
     from dpip.resolver.search.facts import FactRequest, Facts, PackageSource
     from dpip.resolver.search.report import Explanation
     from dpip.resolver.search.result import Pin
-    from dpip.simple.routing import Routes
-
-
-class IndexConfig(msgspec.Struct, frozen=True):
-    """Indexes in order of priority, and how to reach them. URLs may contain credentials."""
-
-    indexes: tuple[str, ...]
-    find_links: tuple[str, ...] = ()
-    offline: bool = False
-    refresh: bool = False
-    """Check all pages with the index, also those that caches in between have."""
-    connection: ConnectionSettings | None = None
-    """Connection settings; None: those of the environment."""
-    proxy: ProxyKind = ProxyKind.PLAIN
-    """What the proxy in `connection` does."""
-    routes: Routes | None = None
-    """Projects that are routed elsewhere are never requested from the indexes."""
-    may_build: bool = True
-    """Whether code of source archives may run to find out their dependencies."""
-    builds: BuildOptions | None = None
-    no_sources: tuple[str, ...] = ()
-    """Names, or ":all:", for which the sources in directories and repositories are ignored."""
-    logins: tuple[str, ...] = ()
-    """URLs with the credentials for their hosts, besides those in `indexes`."""
-    commits: tuple[tuple[str, str], ...] = ()
-    """URLs of repositories, each with the commit to read in place of its revision."""
-    whole_up_to: int = 0
-    """Wheels up to this many bytes that have no metadata file are read whole, and kept."""
 
 
 class Resolver:
     """Resolves requests, and fetches or builds the wheels of their pins. Close it after use.
 
     `now` is used as the current time for the whole run, in seconds since the epoch. `progress` is
-    called with the numbers of facts requested and received. Parts are created when
-    they are first needed, so that the first request is sent early. `transport` replaces the one
-    that `config` describes.
+    called with the numbers of facts requested and received. `transport` replaces the one that
+    `config` describes.
     """
 
     def __init__(
@@ -114,7 +82,10 @@ class Resolver:
             # Offline, a proxy that caches may still be asked, but only for what it has already.
             only_cached=config.offline and config.proxy is not ProxyKind.PLAIN,
         )
-        self._progress = progress
+        self.downloads = Downloads(directory / "files", self.transport, offline=config.offline)
+        self.indexes = ProjectPages(config, self.transport, cache, now)
+        self.readers = DependencyReaders(self)
+        self.facts = self.readers.open_facts(progress)
 
     def solve(
         self,
@@ -155,18 +126,17 @@ class Resolver:
         """
         return download_pins.download(pins, directory, self.downloads, progress)
 
-    def wheel(self, pin: Pin, build_requirements: BuildRequirements | None = None) -> Path:
+    def wheel(self, pin: Pin, readers: DependencyReaders | None = None) -> Path:
         """Return a pin's wheel, downloaded or built. Raises DpipError.
 
-        `build_requirements` is given if the wheel is itself needed for a build.
+        `readers` is given if the wheel is itself needed for a build.
         """
-        file = pin.file
+        file, readers = pin.file, readers or self.readers
         if not pin.has_file:
             # A folder or a repository has no hash to cache its wheel by. It is built in each run,
             # but only once.
             if pin.url not in self._built:
-                reader = (build_requirements or self).direct_urls
-                self._built[pin.url] = reader.wheel(pin.url, self._directory / "built")
+                self._built[pin.url] = readers.direct_urls.wheel(pin.url, self._directory / "built")
             return self._built[pin.url]
         path, _ = self.downloads.get(file.url, file.filename, file.sha256)
         if file.kind == "wheel":
@@ -177,9 +147,9 @@ class Resolver:
         # Options such as --config-settings may give another wheel than that of a plain build.
         if built and not self.config.builds:
             return built[0]
-        return self._build(path, file.filename, build_requirements or self._build_requirements)
+        return self._build(path, file.filename, readers.sdists)
 
-    def _build(self, path: Path, filename: str, build_requirements: BuildRequirements) -> Path:
+    def _build(self, path: Path, filename: str, sdists: SdistReader) -> Path:
         """Build the wheel of a source archive, and move it into the cache when it is complete."""
         from dpip.resolver.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
 
@@ -188,99 +158,17 @@ class Resolver:
         target.mkdir(parents=True, exist_ok=True)
         with self.processes.temporary_directory("dpip-sdist-", target) as directory:
             tree = unpack(path, directory / "tree", filename)
-            wheel = build_requirements.sdist_reader().wheel(tree, directory / "out", filename)
+            wheel = sdists.wheel(tree, directory / "out", filename)
             return wheel.replace(target / wheel.name)
 
     def close(self) -> None:
-        """Stop, and close the cache."""
-        self.stop()
-        self.cache.close()
-
-    def stop(self) -> None:
-        """Stop requests and builds, and close connections."""
-        # `cached_property` keeps a part there. One that was never used is not created to be closed.
-        if "facts" in self.__dict__:
-            self.facts.close()
+        """Stop requests and builds, and close the connections and the cache."""
+        self.facts.close()
+        # `cached_property` keeps it there. If it was never used, it is not created to be stopped.
         if "processes" in self.__dict__:
             self.processes.stop()
         self.transport.close()
-
-    # -- parts, created on first use
-
-    @cached_property
-    def facts(self) -> FactFetcher:
-        """Fetches the pages and metadata that the solver needs."""
-        return FactFetcher(self.indexes, self, progress=self._progress)
-
-    @cached_property
-    def indexes(self) -> ProjectPages:
-        """Reads project pages."""
-        return ProjectPages(
-            self.config.indexes,
-            self.transport,
-            self.cache,
-            now=self.now,
-            find_links=self._find_links(),
-            offline=self.config.offline,
-            refresh=self.config.refresh,
-            routes=self.config.routes,
-            proxy=self.config.proxy,
-        )
-
-    def _find_links(self) -> FindLinks | None:
-        if not self.config.find_links:
-            return None
-        return FindLinks(self.config.find_links, self.transport)
-
-    @cached_property
-    def metadata(self) -> MetadataReader:
-        """Reads the dependencies of listed files."""
-        return self.metadata_reader(lambda: self.sdist_reader)
-
-    def metadata_reader(self, sdist_reader: Callable[[], SdistReader]) -> MetadataReader:
-        """Return a reader that uses `sdist_reader` for source archives."""
-        return MetadataReader(
-            self.transport,
-            self.cache,
-            self.downloads,
-            sdist_reader,
-            offline=self.config.offline,
-            keep_builds=not self.config.builds,
-            whole_up_to=self.config.whole_up_to,
-        )
-
-    @cached_property
-    def direct_urls(self) -> DirectUrlReader:
-        """Reads direct references."""
-        return self.direct_url_reader(self.metadata, self.sdist_reader)
-
-    def direct_url_reader(self, metadata: MetadataReader, sdists: SdistReader) -> DirectUrlReader:
-        """Return a reader of direct references that uses these readers."""
-        from dpip.resolver.metadata.direct_url import DirectUrlReader  # noqa: PLC0415
-
-        offline, no_sources = self.config.offline, self.config.no_sources
-        return DirectUrlReader(
-            self.downloads, metadata, sdists,
-            offline=offline, no_sources=no_sources, commits=self.config.commits,
-        )  # fmt: skip
-
-    @cached_property
-    def downloads(self) -> Downloads:
-        """Downloads whole files."""
-        return Downloads(self._directory / "files", self.transport, offline=self.config.offline)
-
-    @cached_property
-    def sdist_reader(self) -> SdistReader:
-        """Reads and builds source archives."""
-        if not self.config.may_build:
-            from dpip.resolver.metadata.sdist import UnbuiltSdistReader  # noqa: PLC0415
-
-            return UnbuiltSdistReader()
-        return self._build_requirements.sdist_reader()
-
-    @cached_property
-    def _build_requirements(self) -> BuildRequirements:
-        return BuildRequirements(self, SharedPages(self.indexes))
+        self.cache.close()
 
     @cached_property
     def processes(self) -> BuildProcesses:
@@ -297,8 +185,8 @@ MAX_REASON = 300
 """Maximum length of the reason in an error message."""
 
 
-class BuildRequirements:
-    """Provides build requirements. `chain` names the projects whose builds are in progress.
+class DependencyReaders:
+    """Reads what packages require. `chain` names the projects whose builds are in progress.
 
     A build runs in a worker thread of a resolve. Its requirements (PEP 518) are resolved with
     separate facts and threads, because two runs that share them could wait for each other. A
@@ -306,19 +194,37 @@ class BuildRequirements:
     indirectly; this ends cycles.
     """
 
-    def __init__(self, resolver: Resolver, pages: SharedPages, chain: tuple[str, ...] = ()) -> None:
+    def __init__(self, resolver: Resolver, chain: tuple[str, ...] = ()) -> None:
         self._resolver = resolver
-        self._pages = pages
         self._chain = chain
+        self.metadata = MetadataReader(
+            resolver.config, resolver.transport, resolver.cache, resolver.downloads,
+            lambda: self.sdists,
+        )  # fmt: skip
 
-    def sdist_reader(self) -> SdistReader:
-        """Return a reader of source archives whose builds use these build requirements."""
+    def open_facts(self, progress: Callable[[int, int], Any] = lambda *_: None) -> FactFetcher:
+        """Return the facts for one resolve. Only the pages are shared with others."""
+        pages = self._resolver.indexes
+        return FactFetcher(pages, self.metadata, lambda: self.direct_urls, progress)
+
+    @cached_property
+    def direct_urls(self) -> DirectUrlReader:
+        """Reads direct references."""
+        from dpip.resolver.metadata.direct_url import DirectUrlReader  # noqa: PLC0415
+
+        resolver = self._resolver
+        return DirectUrlReader(resolver.config, resolver.downloads, self.metadata, self.sdists)
+
+    @cached_property
+    def sdists(self) -> SdistReader:
+        """Reads and builds source archives."""
         from dpip.resolver.metadata.isolated_build import IsolatedBuilder  # noqa: PLC0415
-        from dpip.resolver.metadata.sdist import SdistReader  # noqa: PLC0415 - rarely needed
+        from dpip.resolver.metadata.sdist import SdistReader, UnbuiltSdistReader  # noqa: PLC0415
 
-        return SdistReader(
-            IsolatedBuilder(self.provide, self._resolver.processes, self._resolver.config.builds)
-        )
+        config = self._resolver.config
+        if not config.may_build:
+            return UnbuiltSdistReader()
+        return SdistReader(IsolatedBuilder(self.provide, self._resolver.processes, config.builds))
 
     def provide(
         self, requires: Sequence[str], where: str, sources: Sequence[PackageSource] = ()
@@ -329,8 +235,8 @@ class BuildRequirements:
             chain = " > ".join((*self._chain, name))
             raise BuildFailed(f"{where} requires itself to build ({chain})")
         # A build requirement may have only a source archive too. Its build sees the longer chain.
-        inner = BuildRequirements(self._resolver, self._pages, (*self._chain, name))
-        facts = inner.facts()
+        inner = DependencyReaders(self._resolver, (*self._chain, name))
+        facts = inner.open_facts()
         try:
             request = _build_request(requires, self._resolver.config.builds, sources)
             solution = self._resolver.solve(request, facts, with_hints=False)
@@ -340,20 +246,6 @@ class BuildRequirements:
             reason = _reason(solution.explanation.lines[-1])
             raise BuildFailed(f"{where}: its build requirements cannot be met: {reason}")
         return [self._resolver.wheel(pin, inner) for pin in solution.pins]
-
-    def facts(self) -> FactFetcher:
-        """Return facts for one resolve. Only the pages are shared."""
-        return FactFetcher(self._pages, self)
-
-    @property
-    def direct_urls(self) -> DirectUrlReader:
-        """A reader of direct references whose builds use these build requirements."""
-        return self._resolver.direct_url_reader(self.metadata, self.sdist_reader())
-
-    @property
-    def metadata(self) -> MetadataReader:
-        """A reader of listed files whose builds use these build requirements."""
-        return self._resolver.metadata_reader(self.sdist_reader)
 
 
 def _project_of(where: str) -> str:

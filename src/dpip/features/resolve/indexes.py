@@ -34,14 +34,13 @@ from dpip.client.ipc.process import read_record
 from dpip.client.target_environment import target_python
 from dpip.features.guard.in_force import is_guarded
 from dpip.home import Home
-from dpip.resolver import IndexConfig, ProxyKind
+from dpip.resolver import BuildOptions, IndexConfig, ProxyKind
 from dpip.store import routing_table
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.own_proxy import HomeNode
     from dpip.features.resolve.options import ResolveOptions
-    from dpip.resolver import BuildOptions
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.settings import Settings
 
@@ -131,8 +130,6 @@ def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
     texts = [*inputs.config_settings, *options.config_settings]
     if not (inputs.build_constraints or texts or options.no_build_isolation):
         return None
-    from dpip.resolver import BuildOptions  # noqa: PLC0415 - rarely needed
-
     settings: dict[str, str | list[str]] = {}
     for text in texts:
         key, equals, value = text.partition("=")

@@ -9,7 +9,6 @@ confusion). Names that a routing table routes elsewhere are not requested at all
 
 from __future__ import annotations
 
-import enum
 import threading
 from hashlib import sha256
 from math import inf
@@ -20,19 +19,19 @@ from dpip.base.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, without_credentials
+from dpip.resolver.config import IndexConfig, ProxyKind
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage
+from dpip.resolver.fetch.find_links import FindLinks
 from dpip.resolver.fetch.page_parser import absolute_url
 from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFact, split_page_key
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
 
     from dpip.base.http.transport import Response, Transport
     from dpip.resolver.fetch.cache import ResolveCache
-    from dpip.resolver.fetch.find_links import FindLinks
-    from dpip.simple.routing import Routes
 
 _HEADERS = {
     "Accept": "application/vnd.pypi.simple.v1+json, "
@@ -48,56 +47,35 @@ _ABSENT = CachedPage(None, None, 0, NOT_FOUND, NOT_FOUND)
 PRIVATE = "it is private, or routed to another index"
 
 
-class ProxyKind(enum.Enum):
-    """What the proxy between the resolver and the indexes does."""
-
-    PLAIN = "there is none, or it only forwards"
-    CACHE = "it keeps pages and files, and has them offline"
-    FILTER = "it is a cache that also withholds releases, so only its own pages count"
-
-
 class ProjectPages:
     """Reads project pages from all indexes. Thread-safe.
 
-    `urls` are in order of priority and may contain credentials. `now` is used as the current time
-    for the whole run, in seconds since the epoch.
+    `now` is used as the current time for the whole run, in seconds since the epoch.
     """
 
     def __init__(
-        self,
-        urls: Iterable[str],
-        transport: Transport,
-        cache: ResolveCache,
-        *,
-        now: float,
-        find_links: FindLinks | None = None,
-        offline: bool = False,
-        refresh: bool = False,
-        routes: Routes | None = None,
-        proxy: ProxyKind = ProxyKind.PLAIN,
+        self, config: IndexConfig, transport: Transport, cache: ResolveCache, now: float
     ) -> None:
-        self._urls = tuple(url if url.endswith("/") else url + "/" for url in urls)
+        self._config = config
         self._transport = transport
         self._cache = cache
         self._now = now
-        self._find_links = find_links
-        self._offline = offline
-        self._refresh = refresh
-        self._proxy = proxy
-        self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if refresh else _HEADERS
-        self._routes = routes
+        self._find_links = FindLinks(config.find_links, transport)
+        self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
+        self._read: dict[str, ProjectPage | UnavailableFact] = {}
+        """Each build has a resolve of its own, which must not request these again."""
         self._lock = threading.Lock()
         self.fresh_until = inf
         """When the first of the pages that were read expires, in seconds since the epoch."""
 
     def cached(self, key: str) -> ProjectPage | UnavailableFact | None:
         """Return a project if all pages that it depends on are fresh in the cache, else None."""
-        if self._refresh or self._proxy is not ProxyKind.PLAIN:
-            return None
+        if key in self._read or self._config.refresh or self._config.proxy is not ProxyKind.PLAIN:
+            return self._read.get(key)
         name, source = split_page_key(key)
         for index in self._indexes_for(name, source):
             cached = self._cache.page(without_credentials(page_url(index, name)))
-            if cached is None or not (self._offline or is_fresh(cached.fresh_until, self._now)):
+            if cached is None or not self._is_usable(cached):
                 return None
             self._note_expiry(cached)
             if cached.record != NOT_FOUND:
@@ -110,7 +88,9 @@ class ProjectPages:
         Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
         the next index then, because an outage must not change the result.
         """
-        name, source = split_page_key(key)
+        return self._read.setdefault(key, self._first_page(*split_page_key(key)))
+
+    def _first_page(self, name: str, source: str) -> ProjectPage | UnavailableFact:
         for index in self._indexes_for(name, source):
             cached = self._current(index, name)
             if isinstance(cached, UnavailableFact):
@@ -122,21 +102,28 @@ class ProjectPages:
     def _indexes_for(self, name: str, source: str) -> tuple[str, ...]:
         if self._is_routed_elsewhere(name):
             return ()
-        return (f"{source.rstrip('/')}/",) if source else self._urls
+        urls = [source.rstrip("/")] if source else self._config.indexes
+        return tuple(url.removesuffix("/") + "/" for url in urls)
+
+    def _is_usable(self, cached: CachedPage) -> bool:
+        """Return whether a cached page will do without a request."""
+        config = self._config
+        return config.offline or (not config.refresh and is_fresh(cached.fresh_until, self._now))
 
     def _is_routed_elsewhere(self, name: str) -> bool:
-        return self._routes is not None and self._routes.source_of(name) != DEFAULT_SOURCE
+        routes = self._config.routes
+        return routes is not None and routes.source_of(name) != DEFAULT_SOURCE
 
     def _fact(self, name: str, source: str, record: bytes) -> ProjectPage | UnavailableFact:
         page = page_parser.decode(record) if record != NOT_FOUND else None
         if page is not None and b"file:" in record.lower():
             page = _without_local(page)
-        if self._find_links is not None and not source:
+        if not source:
             page = self._find_links.add_to(page, name)
         if page is None:
             if self._is_routed_elsewhere(name):
                 return UnavailableFact("refused", PRIVATE)
-            if self._offline:
+            if self._config.offline:
                 return UnavailableFact("offline", "it is not in the cache, and dpip is offline")
             if source:
                 return NOT_ON_INDEX
@@ -144,14 +131,13 @@ class ProjectPages:
         return page_parser.project(page)
 
     def _current(self, index: str, name: str) -> CachedPage | UnavailableFact:
-        if self._proxy is not ProxyKind.PLAIN:
+        if self._config.proxy is not ProxyKind.PLAIN:
             return self._from_proxy(index, name)
         key = without_credentials(page_url(index, name))
         cached = self._cache.page(key)
-        if self._offline:
-            if cached is None:
+        if cached is None or not self._is_usable(cached):
+            if self._config.offline:
                 return _ABSENT
-        elif cached is None or self._refresh or not is_fresh(cached.fresh_until, self._now):
             fetched = self._request(index, name, key, cached)
             if isinstance(fetched, UnavailableFact):
                 return fetched
@@ -170,7 +156,7 @@ class ProjectPages:
         except NotOffline:
             found = _ABSENT
         is_absent = isinstance(found, CachedPage) and found.record == NOT_FOUND
-        if is_absent and self._offline and self._proxy is ProxyKind.CACHE:
+        if is_absent and self._config.offline and self._config.proxy is ProxyKind.CACHE:
             # An earlier run may have read the index without the proxy.
             return self._cache.page(url) or found
         return found
@@ -258,24 +244,3 @@ def max_age(headers: Mapping[str, str]) -> float:
             age = float(value.strip('"'))
     spent = headers.get("age", "")
     return max(0.0, age - (float(spent) if spent.isdigit() else 0.0))
-
-
-class SharedPages:
-    """Project pages, cached in memory for all builds of a run."""
-
-    def __init__(self, pages: ProjectPages) -> None:
-        self._pages = pages
-        self._kept: dict[str, ProjectPage | UnavailableFact] = {}
-        self._lock = threading.Lock()
-
-    def cached(self, name: str) -> ProjectPage | UnavailableFact | None:
-        """Return a page without any request, or None."""
-        with self._lock:
-            found = self._kept.get(name)
-        return found or self._pages.cached(name)
-
-    def project(self, name: str) -> ProjectPage | UnavailableFact:
-        """Return a page, and request it if needed."""
-        found = self._pages.project(name)
-        with self._lock:
-            return self._kept.setdefault(name, found)

@@ -37,8 +37,9 @@ from dpip.resolver.search.request import ALL
 from dpip.resolver.search.sources import sources_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
+    from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.downloads import Downloads
     from dpip.resolver.metadata.sdist import SdistReader
     from dpip.resolver.metadata.sources import MetadataReader
@@ -48,28 +49,19 @@ VCS = frozenset({"git"})
 
 
 class DirectUrlReader:
-    """Reads direct references. Thread-safe.
-
-    `no_sources` are the names, or ":all:", for which the sources of projects are not followed.
-    `commits` are URLs of repositories, each with the commit that a lock file has for it.
-    """
+    """Reads direct references. Thread-safe."""
 
     def __init__(
         self,
+        config: IndexConfig,
         downloads: Downloads,
         metadata: MetadataReader,
         sources: SdistReader,
-        *,
-        offline: bool = False,
-        no_sources: Collection[str] = (),
-        commits: Sequence[tuple[str, str]] = (),
     ) -> None:
+        self._config = config
         self._downloads = downloads
         self._metadata = metadata
         self._sources = sources
-        self._offline = offline
-        self._no_sources = no_sources
-        self._commits = commits
 
     def read(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL. Its fragment may contain hashes and a subdirectory."""
@@ -171,13 +163,14 @@ class DirectUrlReader:
         return DirectReference(url, file, replace(found, requires=tuple(requires)), tuple(sources))
 
     def _named_sources(self, project: ProjectFolder) -> list[PackageSource]:
-        if ALL in self._no_sources:
+        ignored = self._config.no_sources
+        if ALL in ignored:
             return []
         found = sources_of_project(project, _variables(project))
-        return [each for each in found if each.name not in {project.name, *self._no_sources}]
+        return [each for each in found if each.name not in {project.name, *ignored}]
 
     def _checked_out(self, url: str, directory: Path) -> tuple[ProjectFolder, str]:
-        if self._offline:
+        if self._config.offline:
             raise NotOffline(f"{without_credentials(url)}: cannot read a repository with --offline")
         repository, revision = split_revision(url)
         locked = self._locked_commit(url)
@@ -195,9 +188,9 @@ class DirectUrlReader:
 
     def _locked_commit(self, url: str) -> str | None:
         """Return the commit of this package, else of another from the same revision."""
-        root = url.partition("#")[0]
-        found = [commit for known, commit in self._commits if same_place(known, url)]
-        found += [x for known, x in self._commits if same_place(known.partition("#")[0], root)]
+        root, commits = url.partition("#")[0], self._config.commits
+        found = [commit for known, commit in commits if same_place(known, url)]
+        found += [x for known, x in commits if same_place(known.partition("#")[0], root)]
         return next(iter(found), None)
 
     def wheel(self, url: str, target: Path) -> Path:

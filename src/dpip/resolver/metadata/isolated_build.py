@@ -24,10 +24,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
-import msgspec
-
 from dpip.base.timeouts import Timeouts
 from dpip.resolver.bootstrap import wheel_install
+from dpip.resolver.config import BuildOptions
 from dpip.resolver.errors import BadMetadata, BuildFailed
 from dpip.resolver.metadata.local_archives import wheel_metadata
 
@@ -35,7 +34,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from dpip.resolver.search.facts import PackageSource
-    from dpip.resolver.search.request import UserRequirement
 
 FALLBACK_REQUIRES = ("setuptools>=40.8.0",)
 FALLBACK_BACKEND = "setuptools.build_meta:__legacy__"
@@ -96,17 +94,6 @@ class BuildSystem:
         return cls(tuple(requires), str(backend), tuple(table.get("backend-path", ())), sources)
 
 
-class BuildOptions(msgspec.Struct, frozen=True):
-    """What the user wants to be different in builds."""
-
-    constraints: tuple[UserRequirement, ...] = ()
-    """Limit the versions of build requirements."""
-    settings: dict[str, str | list[str]] = {}
-    """For build backends (PEP 517)."""
-    python: str = ""
-    """The Python whose installed packages builds use; empty: builds are isolated."""
-
-
 class IsolatedBuilder:
     """Installs build requirements and runs build hooks. Thread-safe.
 
@@ -117,11 +104,11 @@ class IsolatedBuilder:
     def __init__(
         self,
         provide: Callable[[Sequence[str], str, Sequence[PackageSource]], Sequence[Path]],
-        processes: BuildProcesses | None = None,
-        options: BuildOptions | None = None,
+        processes: BuildProcesses,
+        options: BuildOptions | None,
     ) -> None:
         self._options = options or BuildOptions()
-        self.processes = processes or BuildProcesses()
+        self.processes = processes
         self._provide = provide
 
     def metadata(self, source: Path, system: BuildSystem, where: str) -> bytes:

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.base.http.transport import Transport
+    from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.cache import ResolveCache
     from dpip.resolver.fetch.downloads import Downloads
     from dpip.resolver.metadata.core_metadata import CoreMetadata
@@ -59,30 +60,22 @@ DISTRUSTED = -1_000_000
 class MetadataReader:
     """Reads the dependencies of listed files. Thread-safe.
 
-    `builder` returns the reader of source archives, which is slow to import. Without `keep_builds`,
-    nothing about source archives is read from the cache or written to it: a build with options
-    such as --config-settings may find other dependencies than a plain one. A wheel of at most
-    `whole_up_to` bytes is downloaded, and not read by ranges.
+    `builder` returns the reader of source archives, which is slow to import.
     """
 
     def __init__(
         self,
+        config: IndexConfig,
         transport: Transport,
         cache: ResolveCache,
         downloads: Downloads,
         builder: Callable[[], SdistReader],
-        *,
-        offline: bool = False,
-        keep_builds: bool = True,
-        whole_up_to: int = 0,
     ) -> None:
-        self._whole_up_to = whole_up_to
-        self._keep_builds = keep_builds
+        self._config = config
         self._transport = transport
         self._cache = cache
         self._downloads = downloads
         self._builder = builder
-        self._offline = offline
         self._range_modes: dict[str, RangeMode] = {}
         self._balance: Counter[str] = Counter()
         """Metadata files received minus those missing, by host. Below zero it is not asked again.
@@ -98,7 +91,7 @@ class MetadataReader:
 
     def _is_cacheable(self, file: CandidateFile) -> bool:
         """Return whether another run would read the same dependencies."""
-        return self._keep_builds or file.kind == "wheel"
+        return not self._config.builds or file.kind == "wheel"
 
     def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a file from the first source that works."""
@@ -141,7 +134,7 @@ class MetadataReader:
         if path is not None:
             return identified(wheel_metadata(path, file.filename), file)
         # Behind a proxy that caches, requests go on offline: it may have the answers.
-        if self._offline and not self._transport.only_cached:
+        if self._config.offline and not self._transport.only_cached:
             raise NotOffline(f"the metadata of {file.filename} is not cached")
         text = self._metadata_file(file)
         if text is not None:
@@ -151,7 +144,7 @@ class MetadataReader:
                 # It is no metadata, or that of another release. The wheel itself may be fine.
                 self._balance[host_of(file.url)] = DISTRUSTED
         # Without a hash, the download would not be found again.
-        if file.sha256 and file.size and file.size <= self._whole_up_to:
+        if file.sha256 and file.size and file.size <= self._config.whole_up_to:
             path, _ = self._downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
             return identified(wheel_metadata(path, file.filename), file)
         return identified(self._by_ranges(file), file)

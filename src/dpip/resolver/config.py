@@ -1,0 +1,60 @@
+"""How a resolver reaches its indexes, and builds source archives. All its parts read this."""
+
+from __future__ import annotations
+
+import enum
+from typing import TYPE_CHECKING
+
+import msgspec
+
+if TYPE_CHECKING:
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.resolver.search.request import UserRequirement
+    from dpip.simple.routing import Routes
+
+
+class ProxyKind(enum.Enum):
+    """What the proxy between the resolver and the indexes does."""
+
+    PLAIN = "there is none, or it only forwards"
+    CACHE = "it keeps pages and files, and has them offline"
+    FILTER = "it is a cache that also withholds releases, so only its own pages count"
+
+
+class BuildOptions(msgspec.Struct, frozen=True):
+    """What the user wants to be different in builds."""
+
+    constraints: tuple[UserRequirement, ...] = ()
+    """Limit the versions of build requirements."""
+    settings: dict[str, str | list[str]] = {}
+    """For build backends (PEP 517)."""
+    python: str = ""
+    """The Python whose installed packages builds use; empty: builds are isolated."""
+
+
+class IndexConfig(msgspec.Struct, frozen=True):
+    """Indexes in order of priority, and how to reach them. URLs may contain credentials."""
+
+    indexes: tuple[str, ...]
+    find_links: tuple[str, ...] = ()
+    offline: bool = False
+    refresh: bool = False
+    """Check all pages with the index, also those that caches in between have."""
+    connection: ConnectionSettings | None = None
+    """Connection settings; None: those of the environment."""
+    proxy: ProxyKind = ProxyKind.PLAIN
+    """What the proxy in `connection` does."""
+    routes: Routes | None = None
+    """Projects that are routed elsewhere are never requested from the indexes."""
+    may_build: bool = True
+    """Whether code of source archives may run to find out their dependencies."""
+    builds: BuildOptions | None = None
+    """With these, a build may give another result than a plain one, so none is cached."""
+    no_sources: tuple[str, ...] = ()
+    """Names, or ":all:", for which the sources in directories and repositories are ignored."""
+    logins: tuple[str, ...] = ()
+    """URLs with the credentials for their hosts, besides those in `indexes`."""
+    commits: tuple[tuple[str, str], ...] = ()
+    """URLs of repositories, each with the commit to read in place of its revision."""
+    whole_up_to: int = 0
+    """Wheels up to this many bytes that have no metadata file are read whole, and kept."""
