@@ -3,9 +3,11 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec import msgpack
 
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.search.facts import Dependencies
 
 TEXT = b"""Metadata-Version: 2.3
 Name: Demo.Thing
@@ -76,4 +78,4 @@ def test_records_round_trip(lines: list[str]) -> None:
     text = b"Metadata-Version: 2.1\nName: a\nVersion: 1\n"
     text += "".join(f"Requires-Dist: {line}\n" for line in lines).encode()
     record = records.from_metadata(core_metadata.parse(text, "a"), "a")
-    assert records.decode(records.encode(record)) == record
+    assert msgpack.decode(msgpack.encode(record), type=Dependencies) == record

@@ -6,10 +6,8 @@ replaced, and a failed write does not fail the command. Two tables:
     pages     parsed project pages with their validators
     metadata  dependency records by file hash, which never expire
 
-The key of a metadata record contains the hash of the file *and* its source (the hash of the
-metadata file if the page gives one, else the index), so that no index can supply metadata for
-another's file. Write-ahead logging lets several processes read while one writes, and makes a
-transaction for each row cheap.
+Write-ahead logging lets several processes read while one writes, and makes a transaction for each
+row cheap.
 """
 
 from __future__ import annotations
@@ -86,7 +84,7 @@ class ResolveCache:
         self._write("UPDATE pages SET fresh_until = ? WHERE url = ?", fresh_until, url)
 
     def metadata(self, key: str) -> bytes | None:
-        """Return a dependency record. `key` is from `metadata_key`."""
+        """Return a dependency record."""
         row = self._execute("SELECT record FROM metadata WHERE key = ?", key)
         return row[0] if row else None
 
@@ -164,8 +162,3 @@ def _create_tables(connection: sqlite3.Connection) -> None:
             time.sleep(0.01)
         else:
             return
-
-
-def metadata_key(sha256: str, source: str) -> str:
-    """Return the key of a file's dependency record. `source` is a metadata hash or an index URL."""
-    return f"{sha256} {source}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, overload
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -76,9 +76,10 @@ class ParsedPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     files: list[msgspec.Raw]
 
 
-_encode = msgspec.msgpack.Encoder().encode
+encode = msgspec.msgpack.Encoder().encode
 _decode_rows = msgspec.msgpack.Decoder(list[FileRow]).decode
-_decode_page = msgspec.msgpack.Decoder(ParsedPage).decode
+decode = msgspec.msgpack.Decoder(ParsedPage).decode
+"""Read a cached page. Raises msgspec.DecodeError."""
 
 
 def is_standard(content_type: str) -> bool:
@@ -124,16 +125,6 @@ def row_of(file: File) -> FileRow:
     )
 
 
-def encode(page: ParsedPage) -> bytes:
-    """Return a page in the form that is cached."""
-    return _encode(page)
-
-
-def decode(data: bytes) -> ParsedPage:
-    """Read a cached page. Raises msgspec.DecodeError."""
-    return _decode_page(data)
-
-
 def project(page: ParsedPage) -> ProjectPage:
     """Return a page in the form that the solver reads."""
     return ProjectPage(page.name, tuple(page.versions), PageFiles(page))
@@ -142,39 +133,19 @@ def project(page: ParsedPage) -> ProjectPage:
 class PageFiles(Sequence["tuple[CandidateFile, ...]"]):
     """The files of a page, decoded one version at a time."""
 
-    __slots__ = ("_count", "_kept", "_page")
-
     def __init__(self, page: ParsedPage) -> None:
         self._page = page
-        self._count = len(page.files)
         self._kept: dict[int, tuple[CandidateFile, ...]] = {}
 
     def __len__(self) -> int:
-        return self._count
+        return len(self._page.files)
 
-    @overload
-    def __getitem__(self, at: int) -> tuple[CandidateFile, ...]: ...
-
-    @overload
-    def __getitem__(self, at: slice) -> list[tuple[CandidateFile, ...]]: ...
-
-    def __getitem__(
-        self, at: int | slice
-    ) -> tuple[CandidateFile, ...] | list[tuple[CandidateFile, ...]]:
-        if isinstance(at, slice):
-            return [self[number] for number in range(*at.indices(self._count))]
-        found = self._kept.get(at)
-        if found is None:
-            number = at if at >= 0 else at + self._count
-            if not 0 <= number < self._count:
-                raise IndexError(at)
-            found = self._kept[number] = self._read(number)
-        return found
-
-    def _read(self, number: int) -> tuple[CandidateFile, ...]:
-        """Decode the rows of one version."""
-        rows = _decode_rows(self._page.files[number])
-        return tuple(candidate(row, self._page) for row in rows)
+    def __getitem__(self, at: int) -> tuple[CandidateFile, ...]:  # type: ignore[override]
+        """Return the files of one version. Slices are not supported."""
+        if at not in self._kept:
+            rows = _decode_rows(self._page.files[at])
+            self._kept[at] = tuple(candidate(row, self._page) for row in rows)
+        return self._kept[at]
 
 
 def candidate(row: FileRow, page: ParsedPage) -> CandidateFile:
@@ -215,11 +186,6 @@ def _seconds(text: str | None) -> float | None:
     return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
 
 
-def moment(seconds: float) -> str:
-    """Return a time in seconds since the epoch as it is written on a page."""
-    return datetime.fromtimestamp(seconds, UTC).isoformat()
-
-
 def group(rows: Iterable[FileRow], name: str, base: str, index: str) -> ParsedPage:
     """Group rows by version, newest first. Files with an invalid name are left out.
 
@@ -237,5 +203,5 @@ def group(rows: Iterable[FileRow], name: str, base: str, index: str) -> ParsedPa
             by_version.setdefault(version, []).extend(same)
     newest_first = sorted(by_version, reverse=True)
     versions = [str(version) for version in newest_first]
-    files = [msgspec.Raw(_encode(by_version[version])) for version in newest_first]
+    files = [msgspec.Raw(encode(by_version[version])) for version in newest_first]
     return ParsedPage(name, base, index, versions, files)

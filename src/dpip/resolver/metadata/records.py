@@ -1,4 +1,4 @@
-"""Dependency records: parsed core metadata in the form that is cached.
+"""Dependency records: parsed core metadata in the form that the solver reads.
 
 Requirements are parsed once, when metadata is first read. Common errors of old metadata are
 repaired. A requirement that is still invalid makes the whole file unusable.
@@ -10,8 +10,6 @@ import re
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats.requirement import InvalidRequirement, parse
 from dpip.resolver.names import normalize, version
@@ -20,29 +18,6 @@ from dpip.resolver.search.facts import Dependencies, Requirement
 
 if TYPE_CHECKING:
     from dpip.resolver.metadata.core_metadata import CoreMetadata
-
-
-class _Row(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
-    name: str
-    specifier: str = ""
-    extras: tuple[str, ...] = ()
-    marker: str = ""
-    url: str = ""
-
-
-class _Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Dependencies as they are cached."""
-
-    name: str
-    version: str
-    requires: list[_Row]
-    extras: tuple[str, ...]
-    requires_python: str
-    repaired: tuple[str, ...] = ()
-
-
-_encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(_Record).decode
 
 
 def from_metadata(found: CoreMetadata, where: str) -> Dependencies:
@@ -87,34 +62,3 @@ def parse_requirement(line: str, where: str) -> Requirement:
         return parse(line)
     except InvalidRequirement as error:
         raise BadMetadata(f"{where}: {error.message}") from None
-
-
-def encode(dependencies: Dependencies) -> bytes:
-    """Return dependencies in the form that is cached."""
-    rows = [_Row(r.name, r.specifier, r.extras, r.marker, r.url) for r in dependencies.requires]
-    record = _Record(
-        dependencies.name,
-        dependencies.version,
-        rows,
-        dependencies.extras,
-        dependencies.requires_python,
-        dependencies.repaired,
-    )
-    return _encode(record)
-
-
-def decode(data: bytes) -> Dependencies:
-    """Read cached dependencies. Raises msgspec.DecodeError."""
-    record = _decode(data)
-    requires = tuple(
-        Requirement(row.name, row.specifier, row.extras, row.marker, row.url)
-        for row in record.requires
-    )
-    return Dependencies(
-        record.name,
-        record.version,
-        requires,
-        record.extras,
-        record.requires_python,
-        record.repaired,
-    )

@@ -29,13 +29,15 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
+import msgspec
+
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import origin, without_credentials
 from dpip.ipfs.archive import zips
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
-from dpip.resolver.metadata import cached_records, core_metadata, records
+from dpip.resolver.metadata import core_metadata, records
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile, host_of
 from dpip.resolver.names import file_version, normalize, wheel_name
@@ -55,6 +57,7 @@ if TYPE_CHECKING:
 
 DISTRUSTED = -1_000_000
 """A balance of metadata files that the correct files of one run cannot make up for."""
+_decode = msgspec.msgpack.Decoder(Dependencies).decode
 
 
 class MetadataReader:
@@ -87,11 +90,19 @@ class MetadataReader:
 
     def cached(self, file: CandidateFile) -> Dependencies | None:
         """Return the cached dependencies of a file, or None."""
-        return cached_records.load(self._cache, file) if self._is_cacheable(file) else None
+        key = self._cache_key(file)
+        data = self._cache.metadata(key) if key else None
+        try:
+            return _decode(data) if data else None
+        except msgspec.DecodeError:
+            return None
 
-    def _is_cacheable(self, file: CandidateFile) -> bool:
-        """Return whether another run would read the same dependencies."""
-        return not self._config.builds or file.kind == "wheel"
+    def _cache_key(self, file: CandidateFile) -> str | None:
+        """Return the key of a file's dependencies; None if another run might read other ones."""
+        if file.sha256 is None or (self._config.builds and file.kind == "sdist"):
+            return None
+        # With the source in the key, no index can supply metadata for another's file.
+        return f"{file.sha256} {file.metadata_sha256 or file.index}"
 
     def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a file from the first source that works."""
@@ -99,8 +110,8 @@ class MetadataReader:
         if known is not None:
             return known
         found = self._read(file)
-        if isinstance(found, Dependencies) and self._is_cacheable(file):
-            cached_records.save(self._cache, file, found)
+        if isinstance(found, Dependencies) and (key := self._cache_key(file)):
+            self._cache.put_metadata(key, msgspec.msgpack.encode(found))
         return found
 
     def _read(self, file: CandidateFile) -> Dependencies | UnavailableFact:

@@ -60,7 +60,7 @@ class ProjectPage(msgspec.Struct, frozen=True):
     files: Sequence[tuple[CandidateFile, ...]]
 
 
-class Requirement(msgspec.Struct, frozen=True):
+class Requirement(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """A dependency specifier (PEP 508), parsed."""
 
     name: str
@@ -78,8 +78,12 @@ class Requirement(msgspec.Struct, frozen=True):
         return f"{self.name}{extras}{where}{f' ; {self.marker}' if self.marker else ''}"
 
 
-class Dependencies(msgspec.Struct, frozen=True):
-    """The dependency fields of a file's core metadata."""
+class Dependencies(msgspec.Struct, frozen=True, array_like=True):
+    """The dependency fields of a file's core metadata.
+
+    The cache has these fields and those of `Requirement` by position, so a change needs a new
+    `SCHEMA` (`base/cache_directory.py`).
+    """
 
     name: str
     version: str
