@@ -113,3 +113,8 @@ def test_extra_is_substituted() -> None:
     meaning = from_text("extra == 'x' and os_name == 'nt'")
     assert algebra.given_extra(meaning, "x") is from_text("os_name == 'nt'")
     assert algebra.given_extra(meaning, "") is FALSE
+
+
+@pytest.mark.parametrize("written", ["python_version != 'dev'", "platform_release == ''"])
+def test_odd_comparisons_are_written_as_they_were(written: str) -> None:
+    assert algebra.text(from_text(written)) == written

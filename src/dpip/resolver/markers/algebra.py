@@ -12,9 +12,9 @@ For example, `python_version >= "3.12" and sys_platform != "win32"` is
                          └─ from 3.12 ── sys_platform ─┬─ "win32" ──── FALSE
                                                        └─ any other ── TRUE
 
-A version variable has a branch for each range between "cuts" in the order of versions. A text
-variable has one for each value, and one for all others. A condition with a text operator such as
-`in` is treated as an independent Boolean variable.
+A node has a branch for each range between "cuts" in the order of its variable's values. Texts are
+only compared for equality, so each has a cut on both sides, and all ranges between texts lead to
+the same node. Any other condition, such as one with `in`, is an independent Boolean variable.
 
 The module has three parts: nodes and the operations on them, from text to a diagram (`from_text`),
 and back to short text (`text`). A resolve for one environment needs none of it: `parser.py`
@@ -25,8 +25,10 @@ These are Bryant's reduced ordered binary decision diagrams (ROBDD), with more t
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache, lru_cache, reduce
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -36,7 +38,7 @@ from dpip.resolver.markers import parser
 from dpip.resolver.markers.parser import And, Comparison, Or
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Sequence
 
 
 _ORDER = (
@@ -59,16 +61,17 @@ _SYNONYMS = {
 }
 """Two ways to say the same. Taken as independent, `platform_system == "Windows"` and
 `sys_platform == "linux"` could both be true, and requirements under them would seem to conflict."""
+_OPPOSITES = {"in": "not in", "==": "!=", "~=": "!=", "<": ">=", "<=": ">", ">": "<=", ">=": "<"}
 
 
 class Cut(NamedTuple):
-    """A point in the order of versions: directly before or after a version.
+    """A point in the order of a variable's values: directly before or after one.
 
     `>= 3.9` and `< 3.9` cut before 3.9, `> 3.9` and `<= 3.9` after it. No version lies on a cut,
     so ranges need no open and closed ends, and cuts sort as tuples.
     """
 
-    version: Version
+    value: Version | str
     after: bool
 
 
@@ -80,59 +83,36 @@ class Constant:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class VersionNode:
-    """Tests a version variable: `branches[i]` applies below `cuts[i]`, the last above all."""
+class Node:
+    """Tests a variable: `branches[i]` applies below `cuts[i]`, the last above all."""
 
     variable: str
     cuts: tuple[Cut, ...]
     branches: tuple[Marker, ...]
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class TextNode:
-    """Tests a text variable: a branch for each value, and one for all other values."""
-
-    variable: str
-    values: tuple[str, ...]
-    branches: tuple[Marker, ...]
-    otherwise: Marker
-
-
-Marker = Constant | VersionNode | TextNode
+Marker = Constant | Node
 
 TRUE = Constant(value=True)
 FALSE = Constant(value=False)
 
-_nodes: dict[tuple[object, ...], Marker] = {}
-"""Every node, by its content. Only `_version_node` and `_text_node` make nodes, and look here
-first. Nodes are never freed, so the `id` of one can stand for it in keys."""
+_nodes: dict[tuple[object, ...], Node] = {}
+"""Every node, by its content. Only `_node` makes nodes, and looks here first."""
+_negations: dict[str, str] = {}
+"""The conditions that are treated as variables, each with the text of its opposite."""
 
 
-def _version_node(variable: str, cuts: Iterable[Cut], branches: Iterable[Marker]) -> Marker:
+def _node(variable: str, cuts: Iterable[Cut], branches: Sequence[Marker]) -> Marker:
     """Return the one node for these ranges. A cut between equal branches is dropped."""
-    kept_cuts: list[Cut] = []
-    branch_list = list(branches)
-    kept = branch_list[:1]
-    for cut, branch in zip(cuts, branch_list[1:], strict=True):
+    kept_cuts, kept = [], [branches[0]]
+    for cut, branch in zip(cuts, branches[1:], strict=True):
         if branch is not kept[-1]:
             kept_cuts.append(cut)
             kept.append(branch)
     if not kept_cuts:
         return kept[0]
-    key = (variable, *kept_cuts, *map(id, kept))
-    return _nodes.setdefault(key, VersionNode(variable, tuple(kept_cuts), tuple(kept)))
-
-
-def _text_node(variable: str, branches: dict[str, Marker], otherwise: Marker) -> Marker:
-    """Return the one node for these values. A value that is treated like all others is dropped."""
-    branching = {
-        value: branches[value] for value in sorted(branches) if branches[value] is not otherwise
-    }
-    if not branching:
-        return otherwise
-    key = (variable, id(otherwise), *branching, *map(id, branching.values()))
-    node = TextNode(variable, tuple(branching), tuple(branching.values()), otherwise)
-    return _nodes.setdefault(key, node)
+    content = variable, tuple(kept_cuts), tuple(kept)
+    return _nodes.setdefault(content, Node(*content))
 
 
 def and_(left: Marker, right: Marker) -> Marker:
@@ -145,9 +125,22 @@ def or_(left: Marker, right: Marker) -> Marker:
     return _combine(left, right, zero=TRUE, one=FALSE)
 
 
+def all_of(markers: Iterable[Marker]) -> Marker:
+    """Return the conjunction of any number of markers."""
+    return reduce(and_, [TRUE, *markers])
+
+
+def any_of(markers: Iterable[Marker]) -> Marker:
+    """Return the disjunction of any number of markers."""
+    return reduce(or_, [FALSE, *markers])
+
+
+@cache
 def not_(marker: Marker) -> Marker:
     """Return the negation of a marker."""
-    return _map(marker, lambda leaf: FALSE if leaf is TRUE else TRUE)
+    if isinstance(marker, Constant):
+        return FALSE if marker is TRUE else TRUE
+    return _node(marker.variable, marker.cuts, [not_(branch) for branch in marker.branches])
 
 
 def and_not(left: Marker, right: Marker) -> Marker:
@@ -170,10 +163,6 @@ def implies(left: Marker, right: Marker) -> bool:
     return not is_possible(and_not(left, right))
 
 
-_combined: dict[tuple[int, int, int], Marker] = {}
-"""Results of `_combine`. Diagrams share nodes, so the same pair is reached on many paths."""
-
-
 def _combine(left: Marker, right: Marker, zero: Marker, one: Marker) -> Marker:
     """Combine two markers; `zero` is the absorbing element of the operation, `one` the neutral."""
     if left is zero or right is zero:
@@ -182,107 +171,40 @@ def _combine(left: Marker, right: Marker, zero: Marker, one: Marker) -> Marker:
         return right
     if right is one:
         return left
-    key = (id(left), id(right), id(zero))
-    found = _combined.get(key)
-    if found is None:
-        found = _combined[key] = _combine_nodes(left, right, zero, one)
-    return found
+    return _combine_nodes(left, right, zero, one)
 
 
-def _combine_nodes(left: Marker, right: Marker, zero: Marker, one: Marker) -> Marker:
-    """Combine two nodes branch by branch, for the variable that comes first in the order.
-
-    If only one of them tests that variable, the other is the same in each of its branches.
-    """
-    assert not isinstance(left, Constant)
-    assert not isinstance(right, Constant)
-    first = min(left, right, key=lambda node: _rank(node.variable))
-    if isinstance(first, VersionNode):
-        # With the cuts of both, each node has one branch for each range: `< 3.10` and `>= 3.8` give
-        # three ranges.
-        cuts = sorted(set(_cuts(left, first.variable)) | set(_cuts(right, first.variable)))
-        lefts, rights = (_along(node, first.variable, cuts) for node in (left, right))
-        pairs = zip(lefts, rights, strict=True)
-        return _version_node(first.variable, cuts, [_combine(a, b, zero, one) for a, b in pairs])
-    values = {*_values(left, first.variable), *_values(right, first.variable)}
-    branches = {
-        value: _combine(
-            _under(left, first.variable, value), _under(right, first.variable, value), zero, one
-        )
-        for value in values
-    }
-    others = (_under(left, first.variable, None), _under(right, first.variable, None))
-    return _text_node(first.variable, branches, _combine(*others, zero, one))
+@cache  # Diagrams share nodes, so the same pair is reached on many paths.
+def _combine_nodes(left: Node, right: Node, zero: Marker, one: Marker) -> Marker:
+    """Combine two nodes branch by branch, for the variable that comes first in the order."""
+    variable = min(left.variable, right.variable, key=_rank)
+    # With the cuts of both, each node has one branch for each range: `< 3.10` and `>= 3.8` give
+    # three ranges.
+    cuts = sorted({cut for node in (left, right) if node.variable == variable for cut in node.cuts})
+    pairs = zip(_along(left, variable, cuts), _along(right, variable, cuts), strict=True)
+    return _node(variable, cuts, [_combine(a, b, zero, one) for a, b in pairs])
 
 
-@lru_cache(maxsize=256)
 def _rank(variable: str) -> tuple[int, str]:
     known = _ORDER.index(variable) if variable in _ORDER else len(_ORDER)
     return known, variable
 
 
-def _cuts(node: Marker, variable: str) -> tuple[Cut, ...]:
-    return node.cuts if isinstance(node, VersionNode) and node.variable == variable else ()
-
-
-def _values(node: Marker, variable: str) -> tuple[str, ...]:
-    return node.values if isinstance(node, TextNode) and node.variable == variable else ()
-
-
-def _along(node: Marker, variable: str, cuts: list[Cut]) -> list[Marker]:
-    """Return the branches of a node between finer cuts."""
-    if not isinstance(node, VersionNode) or node.variable != variable:
+def _along(node: Node, variable: str, cuts: list[Cut]) -> list[Marker]:
+    """Return the branches of a node between finer cuts. For another variable, each is the node."""
+    if node.variable != variable:
         return [node] * (len(cuts) + 1)
-    branches, place = [], 0
-    for cut in cuts:
-        branches.append(node.branches[place])
-        # The node's branch changes only at its own cuts.
-        if place < len(node.cuts) and node.cuts[place] == cut:
-            place += 1
-    return [*branches, node.branches[place]]
-
-
-def _under(node: Marker, variable: str, value: str | None) -> Marker:
-    """Return the branch of a node for a value of a text variable. None means any other value."""
-    if not isinstance(node, TextNode) or node.variable != variable:
-        return node
-    if value in node.values:
-        return node.branches[node.values.index(value)]
-    return node.otherwise
-
-
-def _map(marker: Marker, change: Callable[[Constant], Marker]) -> Marker:
-    """Return a diagram with other leaves. A node that several paths share is visited once."""
-    done: dict[int, Marker] = {}
-
-    def walk(node: Marker) -> Marker:
-        if isinstance(node, Constant):
-            return change(node)
-        found = done.get(id(node))
-        if found is None:
-            branches = [walk(branch) for branch in node.branches]
-            if isinstance(node, VersionNode):
-                found = _version_node(node.variable, node.cuts, branches)
-            else:
-                named = dict(zip(node.values, branches, strict=True))
-                found = _text_node(node.variable, named, walk(node.otherwise))
-            done[id(node)] = found
-        return found
-
-    return walk(marker)
+    return [*(node.branches[bisect_left(node.cuts, cut)] for cut in cuts), node.branches[-1]]
 
 
 def given_extra(marker: Marker, extra: str) -> Marker:
     """Return a marker with a fixed value of the variable `extra`; "" means no extra."""
     if isinstance(marker, Constant):
         return marker
-    if isinstance(marker, TextNode) and marker.variable == "extra":
-        return given_extra(_under(marker, "extra", extra), extra)
+    if marker.variable == "extra":
+        return marker.branches[bisect_left(marker.cuts, Cut(extra, after=True))]
     branches = [given_extra(branch, extra) for branch in marker.branches]
-    if isinstance(marker, VersionNode):
-        return _version_node(marker.variable, marker.cuts, branches)
-    named = dict(zip(marker.values, branches, strict=True))
-    return _text_node(marker.variable, named, given_extra(marker.otherwise, extra))
+    return _node(marker.variable, marker.cuts, branches)
 
 
 @lru_cache(maxsize=8192)
@@ -292,45 +214,36 @@ def from_text(text: str) -> Marker:
 
 
 def _from_node(node: parser.Node) -> Marker:
-    found: Marker
     if isinstance(node, And):
-        found = TRUE
-        for part in node.parts:
-            found = and_(found, _from_node(part))
-        return found
+        return all_of(map(_from_node, node.parts))
     if isinstance(node, Or):
-        found = FALSE
-        for part in node.parts:
-            found = or_(found, _from_node(part))
-        return found
+        return any_of(map(_from_node, node.parts))
     return _comparison(node)
 
 
 def _comparison(node: Comparison) -> Marker:
     """Return the diagram of a single comparison."""
-    if node.variable in parser.VERSIONS:
-        try:
+    variable, operator, literal = node.variable, node.operator, node.literal
+    if variable in parser.VERSIONS:
+        # One such as `python_version == "dev"` is compared as text (PEP 508), see below.
+        with suppress(InvalidVersion):
             return _versions(node)
-        except InvalidVersion:
-            pass  # As in `python_version == "dev"`. It is compared as text then (PEP 508).
-    if node.operator in {"==", "===", "!="}:
-        variable, value = _SYNONYMS.get(
-            (node.variable, node.literal), (node.variable, node.literal)
-        )
-        equal = _text_node(variable, {value: TRUE}, FALSE)
-        return not_(equal) if node.operator == "!=" else equal
+    elif operator in {"==", "===", "!="}:
+        equal = _equals(*_SYNONYMS.get((variable, literal), (variable, literal)))
+        return not_(equal) if operator == "!=" else equal
     # What `"arm" in platform_machine` is true for cannot be listed. So the whole condition becomes
     # the name of a variable, whose value "" means true. Nothing relates it to `platform_machine ==
     # "arm64"`: markers may seem to overlap that do not, but never the other way round.
-    # `not in` shares the variable of `in`, so that at least these two exclude each other.
-    negated = node.operator == "not in"
-    operator = "in" if negated else node.operator
-    if node.is_reversed:
-        name = f"{node.literal!r} {operator} {node.variable}"
-    else:
-        name = f"{node.variable} {operator} {node.literal!r}"
-    condition = _text_node(name, {"": TRUE}, FALSE)
-    return not_(condition) if negated else condition
+    # `not in` shares the variable of `in`, and `!=` that of `==`, so that these exclude each other.
+    plain = {"not in": "in", "!=": "==", "===": "=="}.get(operator, operator)
+    left, right = (repr(literal), variable) if node.is_reversed else (variable, repr(literal))
+    name = f"{left} {plain} {right}"
+    _negations[name] = f"{left} {_OPPOSITES[plain]} {right}"
+    return not_(_equals(name, "")) if operator in {"not in", "!="} else _equals(name, "")
+
+
+def _equals(variable: str, value: str) -> Marker:
+    return between(variable, Cut(value, after=False), Cut(value, after=True))
 
 
 def _versions(node: Comparison) -> Marker:
@@ -338,9 +251,8 @@ def _versions(node: Comparison) -> Marker:
     operator, literal = node.operator, node.literal
     if operator in {"in", "not in"}:
         # `python_version in "2.6 2.7"` is a test for a substring, but is meant as a list.
-        found: Marker = FALSE
-        for version in literal.replace(",", " ").split():
-            found = or_(found, _versions(Comparison(node.variable, "==", version)))
+        listed = (Comparison(node.variable, "==", x) for x in literal.replace(",", " ").split())
+        found = any_of(map(_versions, listed))
         return found if operator == "in" else not_(found)
     if node.variable == "python_version":
         return _python_version(operator, literal)
@@ -402,13 +314,13 @@ def _interval(variable: str, operator: str, literal: str) -> Marker:
 
 
 def between(variable: str, lower: Cut | None, upper: Cut | None) -> Marker:
-    """Return the marker for versions between two cuts. None means no bound."""
+    """Return the marker for values between two cuts. None means no bound."""
     cuts = [cut for cut in (lower, upper) if cut is not None]
     branches: list[Marker] = [FALSE] if lower is not None else []
     branches.append(TRUE)
     if upper is not None:
         branches.append(FALSE)
-    return _version_node(variable, cuts, branches)
+    return _node(variable, cuts, branches)
 
 
 @lru_cache(maxsize=1)
@@ -428,19 +340,13 @@ def _possible() -> Marker:
 def python_bounds(marker: Marker) -> tuple[Cut | None, Cut | None]:
     """Return the lowest and the highest Python of a marker. None means no bound."""
     # Python is first in `_ORDER`: a diagram tests it at its root, or not at all.
-    if not isinstance(marker, VersionNode) or marker.variable != PYTHON:
+    if isinstance(marker, Constant) or marker.variable != PYTHON:
         return None, None
     open_below = marker.branches[0] is not FALSE
     open_above = marker.branches[-1] is not FALSE
     lower = None if open_below else marker.cuts[0]
     upper = None if open_above else marker.cuts[-1]
     return lower, upper
-
-
-def pieces(node: VersionNode) -> list[tuple[Cut | None, Cut | None, Marker]]:
-    """Return each branch of a node with the cuts below and above it."""
-    ends = (None, *node.cuts, None)
-    return [(*cuts, branch) for cuts, branch in zip(pairwise(ends), node.branches, strict=True)]
 
 
 # Markers as text. Every path of the diagram that ends in TRUE is a clause. Conditions and clauses
@@ -480,54 +386,39 @@ def _paths(marker: Marker, before: Clause = ()) -> Iterator[Clause]:
     if isinstance(marker, Constant):
         if marker.value:
             yield before
-    elif isinstance(marker, VersionNode):
-        for lower, upper, branch in pieces(marker):
-            yield from _paths(branch, before + tuple(_bounds(marker.variable, lower, upper)))
     else:
-        for condition, branch in _options(marker):
-            yield from _paths(branch, before + condition)
+        for conditions, branch in _options(marker):
+            yield from _paths(branch, before + conditions)
 
 
-def _options(node: TextNode) -> Iterator[tuple[Clause, Marker]]:
+def _options(node: Node) -> Iterator[tuple[Clause, Marker]]:
     """Yield each branch of a node with the conditions that lead to it."""
-    if node.values == ("",):
-        # The variable is a whole condition, see `_comparison`.
-        yield (node.variable,), node.branches[0]
-        yield (_negated(node.variable),), node.otherwise
-        return
-    for value, branch in zip(node.values, node.branches, strict=True):
-        yield (f"{node.variable} == '{value}'",), branch
-    yield tuple(f"{node.variable} != '{value}'" for value in node.values), node.otherwise
-
-
-def _negated(condition: str) -> str:
-    """Return the negation of a condition that is treated as a variable."""
-    left, operator, right = _split(condition)
-    opposite = {"in": "not in", "<": ">=", "<=": ">", ">": "<=", ">=": "<", "~=": "!="}
-    return f"{left} {opposite[operator]} {right}"
-
-
-def _split(condition: str) -> tuple[str, str, str]:
-    for operator in ("in", "<=", ">=", "~=", "<", ">"):
-        left, found, right = condition.partition(f" {operator} ")
-        if found:
-            return left, operator, right
-    raise AssertionError(condition)
+    variable, branches = node.variable, node.branches
+    if variable in parser.VERSIONS:
+        ranges = pairwise((None, *node.cuts, None))
+        for (lower, upper), branch in zip(ranges, branches, strict=True):
+            yield tuple(_bounds(variable, lower, upper)), branch
+    elif variable in _negations:
+        yield (variable,), branches[1]
+        yield (_negations[variable],), branches[0]
+    else:
+        # Cuts come in pairs around a text. The branches outside of these are all the same.
+        values = [cut.value for cut in node.cuts[::2]]
+        for value, branch in zip(values, branches[1::2], strict=True):
+            yield (f"{variable} == '{value}'",), branch
+        yield tuple(f"{variable} != '{value}'" for value in values), branches[0]
 
 
 def _bounds(variable: str, lower: Cut | None, upper: Cut | None) -> Iterator[str]:
     if lower is not None:
-        yield f"{variable} {'>' if lower.after else '>='} '{lower.version}'"
+        yield f"{variable} {'>' if lower.after else '>='} '{lower.value}'"
     if upper is not None:
-        yield f"{variable} {'<=' if upper.after else '<'} '{upper.version}'"
+        yield f"{variable} {'<=' if upper.after else '<'} '{upper.value}'"
 
 
 @lru_cache(maxsize=4096)
 def _meaning(clause: Clause) -> Marker:
-    found: Marker = TRUE
-    for condition in clause:
-        found = and_(found, from_text(condition))
-    return found
+    return all_of(map(from_text, clause))
 
 
 def _shorten(clause: Clause, marker: Marker, within: Marker) -> Clause:
@@ -544,13 +435,6 @@ def _remove_redundant(clauses: list[Clause], marker: Marker, within: Marker) -> 
     kept = list(clauses)
     for clause in reversed(clauses):
         rest = [each for each in kept if each != clause]
-        if rest and implies(and_(marker, within), _any(rest)):
+        if rest and implies(and_(marker, within), any_of(map(_meaning, rest))):
             kept = rest
     return kept
-
-
-def _any(clauses: list[Clause]) -> Marker:
-    found: Marker = FALSE
-    for clause in clauses:
-        found = or_(found, _meaning(clause))
-    return found

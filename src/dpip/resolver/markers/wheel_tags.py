@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from packaging.version import Version
 
 from dpip.resolver.markers import algebra
-from dpip.resolver.markers.algebra import FALSE, PYTHON, TRUE, Cut, and_, from_text, or_
+from dpip.resolver.markers.algebra import FALSE, PYTHON, TRUE, Cut, and_, from_text
 
 if TYPE_CHECKING:
     from dpip.resolver.markers.algebra import Marker
@@ -27,11 +27,8 @@ _MACHINES = {
 
 def pythons(wheel: WheelName) -> Marker:
     """Return the marker for the Python versions that a wheel supports."""
-    found: Marker = FALSE
     stable = "abi3" in wheel.abis or "none" in wheel.abis
-    for tag in wheel.pythons:
-        found = or_(found, _python(tag, stable=stable))
-    return found
+    return algebra.any_of(_python(tag, stable=stable) for tag in wheel.pythons)
 
 
 @lru_cache(maxsize=256)
@@ -53,10 +50,7 @@ def _python(tag: str, *, stable: bool) -> Marker:
 
 def platforms(wheel: WheelName) -> Marker:
     """Return the marker for the platforms that a wheel supports."""
-    found: Marker = FALSE
-    for tag in wheel.platforms:
-        found = or_(found, _platform(tag))
-    return found
+    return algebra.any_of(map(_platform, wheel.platforms))
 
 
 @lru_cache(maxsize=1024)

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
 
-    from dpip.resolver.markers.algebra import Marker
     from dpip.resolver.search.facts import PackageSource
 
 
@@ -31,8 +30,6 @@ def for_extras(
         from dpip.resolver.markers import algebra  # noqa: PLC0415 - rarely needed
 
         written = algebra.from_text(source.marker)
-        meaning: Marker = algebra.FALSE
-        for extra in extras or ("",):
-            meaning = algebra.or_(meaning, algebra.given_extra(written, extra))
+        meaning = algebra.any_of(algebra.given_extra(written, extra) for extra in extras or ("",))
         if algebra.is_possible(meaning):
             yield replace(source, marker=algebra.text(meaning))

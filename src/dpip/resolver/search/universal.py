@@ -151,10 +151,8 @@ class EnvironmentSet:
         """
         if any(file.kind == "sdist" for file in files):
             return ()  # It can be built anywhere.
-        covered: Marker = FALSE
-        for file in files:
-            wheel = wheel_name(file.filename)
-            covered = or_(covered, TRUE if wheel is None else wheel_tags.platforms(wheel))
+        wheels = [wheel_name(file.filename) for file in files]
+        covered = algebra.any_of(wheel_tags.platforms(each) if each else TRUE for each in wheels)
         for required in self.target.required:
             here = and_(self.marker, required)
             # Any overlap will do: `sys_platform == "linux"` does not ask for a wheel for each
