@@ -7,16 +7,14 @@ two short tables (Python with ABI, platform) instead of all their combinations, 
 
 from __future__ import annotations
 
-import os
-import platform
 import re
-import sys
 from contextlib import suppress
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 from packaging import tags
+from packaging.markers import default_environment
 from packaging.specifiers import InvalidSpecifier, Specifier
 from packaging.tags import interpreter_name, mac_platforms, platform_tags, sys_tags
 
@@ -41,9 +39,10 @@ ALIASES = {
     "macos": "aarch64-apple-darwin",
     "windows": "x86_64-pc-windows-msvc",
 }
-GLIBC_MINOR = 28
-MUSL_MINOR = 2
-MACOS = (13, 0)
+GLIBC = "manylinux_2_28"
+MUSL = "musllinux_1_2"
+MACOS = "macosx_13_0"
+"""The versions of systems that a triple stands for."""
 _LEGACY = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 _WINDOWS = {"x86_64": "win_amd64", "i686": "win32", "aarch64": "win_arm64"}
 _IMPLEMENTATIONS = {"cp": "CPython", "pp": "PyPy"}
@@ -103,10 +102,7 @@ class Target(msgspec.Struct, frozen=True):
         An upper bound usually means "not tested", not "does not work". Respecting it would make the
         solver choose an old release that has no upper bound (decision 10).
         """
-        if not requires_python:
-            return True
-
-        return admits(self.python, requires_python)
+        return not requires_python or admits(self.python, requires_python)
 
     def rank(self, filename: str) -> int | None:
         """Return a wheel's rank, lowest is best, or None if it is incompatible."""
@@ -133,41 +129,12 @@ class Target(msgspec.Struct, frozen=True):
 
 def current_target() -> Target:
     """Return the target for this interpreter on this machine."""
-    variables = _variables()
-    platforms = list(platform_tags())
+    variables = {name: str(value) for name, value in default_environment().items()}
     if interpreter_name() == "cp":
-        pairs = cpython_pairs(variables["python_version"])
+        pairs = _pairs(variables["python_version"])
     else:
-        pairs = list(dict.fromkeys((tag.interpreter, tag.abi) for tag in sys_tags()))
-    return Target(variables, _tags(pairs, platforms))
-
-
-def _variables() -> dict[str, str]:
-    """Return the marker variables of this interpreter (PEP 508).
-
-    `packaging.markers` has the same function, but its import is slower.
-    """
-    own = sys.implementation
-    return {
-        "implementation_name": own.name,
-        "implementation_version": _release(own.version),
-        "os_name": os.name,
-        "platform_machine": platform.machine(),
-        "platform_python_implementation": platform.python_implementation(),
-        "platform_release": platform.release(),
-        "platform_system": platform.system(),
-        "platform_version": platform.version(),
-        "python_full_version": platform.python_version(),
-        "python_version": ".".join(platform.python_version_tuple()[:2]),
-        "sys_platform": sys.platform,
-    }
-
-
-def _release(info: Any) -> str:
-    release = f"{info.major}.{info.minor}.{info.micro}"
-    return (
-        release if info.releaselevel == "final" else f"{release}{info.releaselevel[0]}{info.serial}"
-    )
+        pairs = [(tag.interpreter, tag.abi) for tag in sys_tags()]
+    return Target(variables, _tags(pairs, platform_tags()))
 
 
 def target(
@@ -183,22 +150,19 @@ def target(
     `implementation` and `abis` are short names as in wheel tags. What is not given is that of this
     interpreter. Raises UnknownPlatform.
     """
+    here = current_target()
     if not (python or platform or tags or implementation or abis):
-        return current_target()
-    base = current_target().variables
-    full = _full_version(python) if python else base["python_full_version"]
-    short = ".".join(full.split(".")[:2])
-    changed = {"python_version": short, "python_full_version": full}
-    if python:
-        changed["implementation_version"] = full
-    if implementation in _IMPLEMENTATIONS:
-        name = _IMPLEMENTATIONS[implementation]
-        changed |= {"implementation_name": name.lower(), "platform_python_implementation": name}
-    pairs = _pairs(short, implementation or "cp", abis)
+        return here
+    variables = {**here.variables, **(_python_variables(python) if python else {})}
+    if name := _IMPLEMENTATIONS.get(implementation or ""):
+        variables |= {"implementation_name": name.lower(), "platform_python_implementation": name}
+    pairs = _pairs(variables["python_version"], implementation or "cp", abis)
     if platform is None and not tags:
-        return Target({**base, **changed}, _tags(pairs, list(platform_tags())))
-    platforms, system = _platform(platform, tags)
-    return Target({**base, **system, **changed}, _tags(pairs, platforms))
+        return Target(variables, _tags(pairs, here.tags.platforms))
+    parts = [_from_tag(tag) for tag in tags or [_tag_of(str(platform))] if tag != ANY]
+    # Several platforms have no common markers, so these are those of the first.
+    variables |= parts[0][1] if parts else {}
+    return Target(variables, _tags(pairs, [each for found, _ in parts for each in found]))
 
 
 def matches_anywhere(marker: str, extra: str = "") -> bool:
@@ -211,90 +175,71 @@ def matches_anywhere(marker: str, extra: str = "") -> bool:
 
 def with_python(base: Target, python: str) -> Target:
     """Return the same target with another version of CPython."""
-    full = _full_version(python)
-    short = ".".join(full.split(".")[:2])
-    changed = {"python_version": short, "python_full_version": full, "implementation_version": full}
-    tags = _tags(cpython_pairs(short), list(base.tags.platforms))
-    return Target({**base.variables, **changed}, tags)
+    variables = {**base.variables, **_python_variables(python)}
+    return Target(variables, _tags(_pairs(variables["python_version"]), base.tags.platforms))
 
 
-def _full_version(python: str) -> str:
+def _python_variables(python: str) -> dict[str, str]:
     if not re.fullmatch(r"\d+\.\d+(\.\d+)?((a|b|rc)\d+)?\+?", python):
         raise UsageError(f"not a Python version: {python!r}", hint="write it as 3.12 or 3.12.4")
-    return python if python.count(".") > 1 else f"{python}.0"
+    full = python if python.count(".") > 1 else f"{python}.0"
+    short = ".".join(full.split(".")[:2])
+    return {"python_version": short, "python_full_version": full, "implementation_version": full}
 
 
-def _tags(pairs: Sequence[tuple[str, str]], platforms: Sequence[str]) -> Tags:
+def _tags(pairs: Iterable[tuple[str, str]], platforms: Iterable[str]) -> Tags:
     order = {platform: rank for rank, platform in enumerate(dict.fromkeys(platforms))}
     return Tags({pair: rank for rank, pair in enumerate(dict.fromkeys(pairs))}, order)
 
 
-def _pairs(python: str, implementation: str, abis: Sequence[str]) -> list[tuple[str, str]]:
-    """Return the (Python, ABI) tags for pip's --implementation and --abi."""
-    if implementation == "cp" and not abis:
-        return cpython_pairs(python)
+def _pairs(
+    python: str, implementation: str = "cp", abis: Sequence[str] = ()
+) -> list[tuple[str, str]]:
+    """Return the (Python, ABI) tags of X.Y for pip's --implementation and --abi, best first."""
     version = tuple(map(int, python.split(".")))
     interpreter = implementation + python.replace(".", "")
-    own = (
-        tags.cpython_tags(version, abis, [ANY])
-        if implementation == "cp"
-        else tags.generic_tags(interpreter, abis or ["none"], [ANY])
-    )
+    if implementation == "cp":
+        # By default, `packaging` would name the ABI after the build of the Python that runs dpip.
+        usual = interpreter + ("m" if version < (3, 8) else "")
+        own = tags.cpython_tags(version, abis or [usual], [ANY])
+    else:
+        own = tags.generic_tags(interpreter, abis or ["none"], [ANY])
     found = [*own, *tags.compatible_tags(version, interpreter, [ANY])]
     return [(tag.interpreter, tag.abi) for tag in found]
 
 
-def cpython_pairs(python_version: str) -> list[tuple[str, str]]:
-    """Return the (Python, ABI) tags that CPython X.Y supports, best first."""
-    major, minor = (int(part) for part in python_version.split(".")[:2])
-    own = f"cp{major}{minor}"
-    abi = own + ("m" if (major, minor) < (3, 8) else "")
-    pairs = [(own, abi), (own, "abi3"), (own, "none")]
-    pairs += [(f"cp{major}{older}", "abi3") for older in range(minor - 1, 1, -1)]
-    generic = [f"py{major}{minor}", f"py{major}"]
-    generic += [f"py{major}{older}" for older in range(minor - 1, -1, -1)]
-    return pairs + [(python, "none") for python in generic]
-
-
-def _platform(platform: str | None, tags: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    if tags:
-        parts = [_from_tag(tag) for tag in tags if tag != ANY]
-        platforms = [each for found, _ in parts for each in found]
-        return platforms, parts[0][1] if parts else {}
-    return _from_triple(ALIASES.get(str(platform), str(platform)))
-
-
-def _from_triple(triple: str) -> tuple[list[str], dict[str, str]]:
-    machine, _, rest = triple.partition("-")
-    manylinux = re.fullmatch(r"manylinux(?:_2_(\d+)|2014|2010)", rest)
-    if manylinux:
-        fixed = {"manylinux2014": 17, "manylinux2010": 12}
-        return _glibc(int(manylinux[1] or fixed[rest]), machine), _linux(machine)
+def _tag_of(name: str) -> str:
+    """Return the platform tag for one of the `ALIASES`, or for a target triple."""
+    machine, _, rest = ALIASES.get(name, name).partition("-")
+    if re.fullmatch(r"manylinux(?:_2_\d+|2014|2010)", rest):
+        return f"{rest}_{machine}"
     if rest in {"unknown-linux-gnu", "linux-gnu"}:
-        return _glibc(GLIBC_MINOR, machine), _linux(machine)
+        return f"{GLIBC}_{machine}"
     if rest in {"unknown-linux-musl", "linux-musl"}:
-        return _musl(MUSL_MINOR, machine), _linux(machine)
+        return f"{MUSL}_{machine}"
     if rest == "apple-darwin":
-        return _macos(MACOS, "arm64" if machine == "aarch64" else machine)
+        return f"{MACOS}_{'arm64' if machine == 'aarch64' else machine}"
     if rest == "pc-windows-msvc" and machine in _WINDOWS:
-        return _windows(_WINDOWS[machine])
-    raise UnknownPlatform(f"unknown platform {triple!r}")
+        return _WINDOWS[machine]
+    raise UnknownPlatform(f"unknown platform {name!r}")
 
 
 def _from_tag(tag: str) -> tuple[list[str], dict[str, str]]:
+    """Return the platform tags that a machine with this tag supports, and its marker variables."""
     tag = re.sub(r"[-.]", "_", tag)
     for minor, legacy in _LEGACY.items():
         tag = re.sub(rf"^{legacy}_", f"manylinux_2_{minor}_", tag)
     match = re.fullmatch(r"(manylinux|musllinux|macosx)_(\d+)_(\d+)_(\w+)", tag)
     if match is None:
         if tag in _WINDOWS.values():
-            return _windows(tag)
+            return [tag], _system("nt", "win32", "Windows", _WINDOWS_MACHINES[tag])
         if tag.startswith("linux_"):
             return [tag], _linux(tag.removeprefix("linux_"))
         raise UnknownPlatform(f"unknown platform tag {tag!r}")
     system, major, minor, machine = match[1], int(match[2]), int(match[3]), match[4]
     if system == "macosx":
-        return _macos((major, minor), machine)
+        platforms = list(mac_platforms((major, minor), machine))
+        return platforms, _system("posix", "darwin", "Darwin", machine)
     tags = _glibc(minor, machine) if system == "manylinux" else _musl(minor, machine)
     return tags, _linux(machine)
 
@@ -316,14 +261,6 @@ def _musl(minor: int, machine: str) -> list[str]:
 
 def _linux(machine: str) -> dict[str, str]:
     return _system("posix", "linux", "Linux", machine)
-
-
-def _macos(version: tuple[int, int], machine: str) -> tuple[list[str], dict[str, str]]:
-    return list(mac_platforms(version, machine)), _system("posix", "darwin", "Darwin", machine)
-
-
-def _windows(tag: str) -> tuple[list[str], dict[str, str]]:
-    return [tag], _system("nt", "win32", "Windows", _WINDOWS_MACHINES[tag])
 
 
 def _system(os_name: str, sys_platform: str, system: str, machine: str) -> dict[str, str]:
