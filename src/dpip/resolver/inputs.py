@@ -9,7 +9,6 @@ dependencies, groups, sources and settings.
 from dpip.resolver.dates import date as parse_date
 from dpip.resolver.dates import package_date as parse_package_date
 from dpip.resolver.dates import pip_date as parse_pip_date
-from dpip.resolver.formats.cacheable import cacheable_texts, is_changeable
 from dpip.resolver.formats.pyproject import PROJECT_FILE, group_names, split_group
 from dpip.resolver.formats.pyproject import group as dependency_group
 from dpip.resolver.formats.requirement import parse as parse_dependency
@@ -39,11 +38,9 @@ __all__ = [
     "ProjectReader",
     "Resolution",
     "apply_settings",
-    "cacheable_texts",
     "dependencies_of",
     "dependency_group",
     "group_names",
-    "is_changeable",
     "is_project",
     "is_script",
     "parse_date",

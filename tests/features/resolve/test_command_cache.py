@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import subprocess
 import sys
@@ -192,6 +193,41 @@ def test_some_command_lines_are_never_cached(
         words = ["app", "--index-url", index.url, *more]
         assert asks(index, *words)
         assert asks(index, *words)
+
+
+@pytest.mark.parametrize(
+    "line", ["-f wheels", "./lib-1.0-py3-none-any.whl", "${NAME}", "lib --global-option=x"]
+)
+def test_some_files_are_never_cached(
+    index: FixtureIndex, tmp_path: Path, line: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NAME", "lib")
+    Path("wheels").mkdir()
+    Path("lib-1.0-py3-none-any.whl").write_bytes(wheel("lib", "1.0").content)
+    Path("in.txt").write_text(f"app\n{line}\n")
+    with index:
+        assert asks(index, "-r", "in.txt", "--index-url", index.url)
+        assert asks(index, "-r", "in.txt", "--index-url", index.url)
+
+
+def test_standard_input_is_never_cached(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with index:
+        for name in ("app", "lib"):
+            monkeypatch.setattr(sys, "stdin", io.StringIO(name))
+            assert asks(index, "-r", "-", "--index-url", index.url)
+
+
+def test_a_login_in_a_file_is_not_cached(index: FixtureIndex, tmp_path: Path) -> None:
+    index.switches.credentials = ("me", "s3cret")
+    with index:
+        url = f"http://me:s3cret@{index.url.rpartition('@')[2].removeprefix('http://')}"
+        (tmp_path / "in.txt").write_text(f"--index-url {url}\napp\n")
+        assert asks(index, "-r", str(tmp_path / "in.txt"))
+    for path in (tmp_path / "cache").rglob("*"):
+        assert not path.is_file() or b"s3cret" not in path.read_bytes()
 
 
 def test_secrets_are_not_cached(

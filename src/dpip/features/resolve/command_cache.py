@@ -79,7 +79,7 @@ def store(
 ) -> None:
     """Cache a result. Errors are ignored.
 
-    `texts` and `states` are those of files by path, read before resolving. `kept_pins`: the output
+    `texts` and `states` are those of files by path, as they were read. `kept_pins`: the output
     file had pins, which were preferred.
     """
     key = _key(argv)
@@ -200,6 +200,6 @@ def _is_unchanged(kind: str, path: str, before: str) -> bool:
         return state(path) == before
     try:
         with open(path, "rb") as file:
-            return file.read() == before.encode("utf-8", "surrogateescape")
+            return file.read().decode("utf-8", "replace").removeprefix("\ufeff") == before
     except OSError:
         return False

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -39,8 +40,8 @@ from dpip.features.resolve.run_resolver import (
 )
 from dpip.resolver import Impossible, UserRequirement
 from dpip.resolver.inputs import (
-    cacheable_texts,
-    is_changeable,
+    is_project,
+    is_script,
     parse_date,
     parse_dependency,
     parse_package_date,
@@ -193,7 +194,7 @@ def run(args: argparse.Namespace) -> int:
     options = options_of(args)
     default = default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
-    cacheable = None if args.verbose else _cacheable_inputs(args, default)
+    states = _watched_states(args, default)
     earlier = _earlier_lock(args)
     use_one_heap()
     given = read_inputs(options, default)
@@ -227,10 +228,10 @@ def run(args: argparse.Namespace) -> int:
     directory = cache_directory(options)
     if args.refresh and not args.no_cache:
         command_cache.clear(str(directory))
-    elif cacheable:
+    elif states is not None and _depends_on_texts_only(given):
         command_cache.store(
             args.words, str(directory), output=args.output, quiet=args.quiet,
-            texts=cacheable.texts, states=cacheable.states,
+            texts={str(path): text for path, text in given.files.texts.items()}, states=states,
             expires_at=float("inf") if options.offline else engine.indexes.fresh_until,
             warnings=warnings, body=body, summary=summary, kept_pins=bool(earlier.pins),
         )  # fmt: skip
@@ -261,31 +262,28 @@ def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
     return found.without({parse_dependency(each).name for each in args.upgrade_package})
 
 
-class _CacheableInputs(NamedTuple):
-    """The files that a result depends on, by path."""
-
-    texts: dict[str, str]
-    """Of requirements files."""
-    states: dict[str, str]
-    """Size and times of configuration files and folders."""
-
-
-def _cacheable_inputs(args: argparse.Namespace, default: DefaultIndex) -> _CacheableInputs | None:
-    """Return the files that the result depends on; None if it must not be cached."""
-    # Local paths and URLs may change unnoticed, and projects and scripts depend on other files.
-    is_project = any(path.endswith((".toml", ".cfg", ".py", ".pyw")) for path in args.requirements)
-    if any(map(is_changeable, (*args.requirement, *args.editable))) or is_project:
+def _watched_states(args: argparse.Namespace, default: DefaultIndex) -> dict[str, str] | None:
+    """Return the states of configuration files and folders; None if nothing must be cached."""
+    if args.no_cache or args.download or args.verbose:
         return None
-    if args.group or args.requirements_from_script or args.no_cache or args.download:
+    # Projects and scripts depend on files that may not exist yet, and builds on their options.
+    has_project = any(is_project(path) or is_script(path) for path in args.requirements)
+    if has_project or args.group or args.requirements_from_script:
         return None
     if args.build_constraint or args.config_settings or args.no_build_isolation:
         return None
     paths = local_files((*args.find_links, *default.find_links))
-    texts = cacheable_texts([*args.requirements, *args.constraint, *args.override])
-    if paths is None or texts is None:
-        return None
-    paths = [*watched_files(), *paths]
-    return _CacheableInputs(texts, {path: state(path) for path in paths})
+    return None if paths is None else {path: state(path) for path in (*watched_files(), *paths)}
+
+
+def _depends_on_texts_only(given: CommandInputs) -> bool:
+    """Return whether the same files give the same result and messages, and may be copied."""
+    # What is at a path or a URL, or comes through a pipe, may change unnoticed.
+    inputs, files = given.inputs, given.files
+    if given.urls() or inputs.find_links or files.has_read_other or inputs.warnings:
+        return False
+    # A variable may change too, and a login must not get into the cache.
+    return not any(re.search(r"\$\{|://[^/\s]*@", text) for text in files.texts.values())
 
 
 def _lock_folder(args: argparse.Namespace) -> Path:

@@ -59,6 +59,8 @@ class CommandInputs(msgspec.Struct, frozen=True):
     """The node through which the indexes are read."""
     uses_upstream: bool
     """Whether the last index is the node's upstream, because the command names none."""
+    files: ProjectFiles
+    """Knows which files were read."""
 
     def urls(self) -> list[str]:
         """Return the URLs of the direct references, and of the sources that are no index."""
@@ -86,7 +88,8 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
 
     Warns of what is ignored. Raises UsageError with the file and line.
     """
-    inputs = _inputs(options)
+    files = ProjectFiles(read_other=partial(_bytes, options=options))
+    inputs = _inputs(options, files)
     # An empty file or group is no mistake, and has an empty solution.
     names_files = options.requirements or options.group or options.requirements_from_script
     if not (inputs.requirements or names_files):
@@ -102,7 +105,8 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     is_default = not names_index
     node, proxy = way_to_indexes(options, inputs, config, default if is_default else None)
     uses_upstream = node is not None and is_default and default.is_upstream
-    return CommandInputs(inputs, msgspec.structs.replace(config, proxy=proxy), node, uses_upstream)
+    config = msgspec.structs.replace(config, proxy=proxy)
+    return CommandInputs(inputs, config, node, uses_upstream, files)
 
 
 def make_request(given: CommandInputs, options: ResolveOptions) -> ResolveRequest:
@@ -150,8 +154,7 @@ def _pythons(options: ResolveOptions) -> str:
     return f">={written}" if options.universal and has_patch_version else ""
 
 
-def _inputs(options: ResolveOptions) -> Inputs:
-    files = ProjectFiles(read_other=partial(_bytes, options=options))
+def _inputs(options: ResolveOptions, files: ProjectFiles) -> Inputs:
     reader = ProjectReader(files, Path.cwd(), os.environ)
     inputs = reader.inputs
     _choose(options, inputs)

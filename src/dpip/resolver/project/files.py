@@ -44,6 +44,7 @@ class ProjectFiles:
     ) -> None:
         self.texts: dict[Path, str] = {}
         """All regular files that were read."""
+        self.has_read_other = False
         self._inside = inside and inside.resolve()
         self._read_other = read_other
         self._documents: dict[Path, TomlDocument] = {}
@@ -57,6 +58,7 @@ class ProjectFiles:
                 self.texts[path] = decode(path.read_bytes())
                 return self.texts[path]
             if self._read_other is not None:
+                self.has_read_other = True
                 return decode(self._read_other(str(path) if name.startswith("file:") else name))
             if "://" not in name:
                 path.stat()
