@@ -4,8 +4,8 @@ import contextlib
 import io
 import zipfile
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
-from typing import IO, Any
 
 import pytest
 from tests.resolver.range_server import MANNERS, serving
@@ -16,7 +16,9 @@ from dpip.base.http.transport import Transport
 from dpip.ipfs.archive import zips
 from dpip.ipfs.archive.zips import TAIL
 from dpip.ipfs.errors import InvalidArchive
+from dpip.resolver.fetch.downloads import Downloads
 from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
+from dpip.resolver.search.facts import CandidateFile
 from dpip.simple.archive_metadata import wheel_metadata
 
 Remote = Callable[..., RemoteFile]
@@ -37,11 +39,15 @@ def wheel(*, before: int = 0, after: int = 0, entries: int = 0) -> bytes:
 
 
 @pytest.fixture
-def remote() -> Iterator[Remote]:
-    with contextlib.closing(Transport()) as transport:
+def remote(tmp_path: Path) -> Iterator[Remote]:
+    with contextlib.closing(Transport(attempts=1)) as transport:
 
-        def opened(url: str, modes: dict[str, RangeMode] | None = None, **more: Any) -> RemoteFile:
-            return RemoteFile(url, transport, {} if modes is None else modes, **more)
+        def opened(
+            url: str, modes: dict[str, RangeMode] | None = None, size: int | None = None
+        ) -> RemoteFile:
+            file = CandidateFile("demo.whl", url, "wheel")
+            download = partial(Downloads(tmp_path, transport).path_of, file)
+            return RemoteFile(url, transport, {} if modes is None else modes, download, size)
 
         yield opened
 
@@ -117,22 +123,19 @@ def test_range_mode_of_a_host_is_remembered(remote: Remote) -> None:
         assert modes[host] is RangeMode.ABSOLUTE
 
 
-def test_host_without_ranges_sends_each_file_once(remote: Remote) -> None:
+def test_host_without_ranges_is_asked_for_one_only_once(remote: Remote) -> None:
     modes: dict[str, RangeMode] = {}
     with serving(wheel(before=900_000), "no-range") as server:
         for _ in range(2):
             assert metadata(remote(server.url, modes)) == TEXT
-        assert server.asked == [f"bytes=-{TAIL}", None]
+        assert server.asked == [f"bytes=-{TAIL}", None, None]
 
 
-def test_whole_file_is_written_to_the_spool(remote: Remote, tmp_path: Path) -> None:
-    def spool() -> IO[bytes]:
-        return (tmp_path / "wheel").open("w+b")
-
+def test_whole_file_is_kept(remote: Remote, tmp_path: Path) -> None:
     content = wheel(before=100_000)
     with serving(content, "no-range") as server:
-        assert metadata(remote(server.url, spool=spool)) == TEXT
-    assert (tmp_path / "wheel").read_bytes() == content
+        assert metadata(remote(server.url)) == TEXT
+    assert [path.read_bytes() for path in tmp_path.glob("*/demo.whl")] == [content]
 
 
 def test_file_replaced_between_reads_is_an_error(remote: Remote) -> None:
@@ -144,13 +147,11 @@ def test_file_replaced_between_reads_is_an_error(remote: Remote) -> None:
             metadata(file)
 
 
-def test_missing_file_does_not_change_the_range_mode() -> None:
+def test_missing_file_does_not_change_the_range_mode(remote: Remote) -> None:
     modes: dict[str, RangeMode] = {}
     with serving(b"") as server:
-        transport = Transport(attempts=1)
         with pytest.raises(InvalidArchive):
-            metadata(RemoteFile(server.url, transport, modes))
-        transport.close()
+            metadata(remote(server.url, modes))
         assert not modes
 
 

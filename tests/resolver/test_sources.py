@@ -96,7 +96,8 @@ def test_wheel_without_a_metadata_file(
     index.switches.ranges = ranges
     assert versions(solve(resolver, "app")) == {"app": "1.0", "lib": "2.0"}
     assert asked(index, ".metadata") == 0
-    assert asked(index, "app-1.0-py3-none-any.whl") == 1
+    assert asked(index, "app-1.0-py3-none-any.whl") == (1 if ranges else 2)
+    assert asked(index, "lib-2.0-py3-none-any.whl") == 1, "only the first request is in vain"
 
 
 def test_metadata_file_with_a_wrong_hash(resolver: Resolver, index: FixtureIndex) -> None:

@@ -12,6 +12,7 @@ import inspect
 import io
 import zipfile
 from contextlib import closing, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.resolver.bootstrap import (
@@ -34,7 +35,7 @@ from dpip.resolver.search.scope import VOLATILE, PythonVersion, SolutionScope, d
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.base.http.transport import Transport
+    from dpip.resolver.resolve import Resolver
     from dpip.resolver.search.facts import CandidateFile
 
 __all__ = [
@@ -68,14 +69,15 @@ def launcher_sources() -> dict[str, str]:
 class RemoteWheels:
     """Opens wheels on their hosts, by range requests. It remembers which ranges a host supports."""
 
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
+    def __init__(self, resolver: Resolver) -> None:
+        self._resolver = resolver
         self._ranges: dict[str, RangeMode] = {}
 
     @contextmanager
     def open(self, file: CandidateFile) -> Iterator[zipfile.ZipFile]:
         """Yield a wheel as a zip file. Raises the errors of `zipfile` and of requests."""
-        remote = RemoteFile(file.url, self._transport, self._ranges, size=file.size)
+        whole = partial(self._resolver.downloads.path_of, file)
+        remote = RemoteFile(file.url, self._resolver.transport, self._ranges, whole, file.size)
         with closing(remote), zipfile.ZipFile(_Seekable(remote)) as archive:
             yield archive
 

@@ -138,7 +138,7 @@ class Resolver:
             if pin.url not in self._built:
                 self._built[pin.url] = readers.direct_urls.wheel(pin.url, self._directory / "built")
             return self._built[pin.url]
-        path, _ = self.downloads.get(file.url, file.filename, file.sha256)
+        path = self.downloads.path_of(file)
         if file.kind == "wheel":
             return path
         built = sorted((path.parent / "built").glob("*.whl"))

@@ -69,7 +69,7 @@ class WheelReader:
         self._local_url = local_url
         self._include = include or resolver.config.offline
         self._client = AnonymousClient()
-        self._remote = RemoteWheels(resolver.transport)
+        self._remote = RemoteWheels(resolver)
         self._is_public: dict[tuple[str, str], bool] = {}
         self._unreachable: set[str] = set()
         self._read: dict[CandidateFile, PackedWheel] = {}

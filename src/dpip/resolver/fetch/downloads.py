@@ -10,13 +10,13 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from hashlib import file_digest, sha256
+from hashlib import file_digest
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from dpip.base.http.errors import HttpFailure, NotOffline, Unreachable
-from dpip.base.http.transport import CHUNK, Request
+from dpip.base.http.transport import Request
 from dpip.base.http.urls import local_path, without_credentials
 from dpip.base.system.files import replace
 from dpip.base.system.locks import writing
@@ -56,13 +56,9 @@ class Downloads:
         _check_name(filename)
         return self._directory / digest / filename
 
-    def add(self, downloaded: Path, filename: str) -> tuple[Path, str]:
-        """Move a downloaded file into the cache; return its new path and hash."""
-        digest = hash_of(downloaded)
-        target = self.path(digest, filename)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        replace(downloaded, target)
-        return target, digest
+    def path_of(self, file: CandidateFile) -> Path:
+        """Return the path of a file, downloaded if it is not cached. Raises the errors of `get`."""
+        return self.get(file.url.partition("#")[0], file.filename, file.sha256)[0]
 
     def copy_to(
         self, file: CandidateFile, target: Path, progress: Callable[[int], Any] = lambda _: None
@@ -75,9 +71,8 @@ class Downloads:
             return
         cached = self.cached(digest, file.filename)
         if cached is not None or file.url.startswith("file:") or self._offline:
-            source, _ = self.get(file.url, file.filename, digest)
             part = target.with_name(target.name + ".part")
-            shutil.copyfile(source, part)
+            shutil.copyfile(self.path_of(file), part)
             replace(part, target)
             progress(target.stat().st_size)
             return
@@ -90,14 +85,15 @@ class Downloads:
         """
         if url.startswith("file:"):
             return self._local(url, digest)
-        cached = self.cached(digest, filename)
-        if cached is not None and digest is not None:
-            return cached, digest
         if digest is None:
-            return self.add(self._fetch_unknown(url, filename), filename)
-        self._check_online(filename)
-        target = self.path(digest, filename)
-        fetch(self._transport, url, target, digest)
+            part = self._fetch_unknown(url, filename)
+            digest = hash_of(part)
+            target = self.path(digest, filename)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            replace(part, target)
+        elif not (target := self.path(digest, filename)).is_file():
+            self._check_online(filename)
+            fetch(self._transport, url, target, digest)
         return target, digest
 
     def hashed(self, file: CandidateFile, *, keep: bool) -> CandidateFile:
@@ -228,11 +224,8 @@ def _resumes(response: Response, have: int) -> bool:
 
 def hash_of(path: Path) -> str:
     """Return the SHA-256 of a file in hexadecimal."""
-    found = sha256()
     with path.open("rb") as file:
-        while chunk := file.read(4 * CHUNK):
-            found.update(chunk)
-    return found.hexdigest()
+        return file_digest(file, "sha256").hexdigest()
 
 
 def check_hashes(path: Path, hashes: Mapping[str, str], where: str) -> None:

@@ -7,7 +7,7 @@ ranges, there are three modes, tried in this order:
 
     SUFFIX    bytes=-32768     the answer's Content-Range gives the size
     ABSOLUTE  bytes=a-b        the size comes from the caller or from a one-byte range
-    WHOLE     no range         the whole file is downloaded and kept
+    WHOLE     no range         the caller downloads the whole file
 
 The next mode is tried if a response is not the requested range: status 200, 501 or 4xx, another
 range, or a Content-Encoding, which shifts offsets. The mode that a host supports is noted in
@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import enum
 import re
-import tempfile
 from typing import IO, TYPE_CHECKING
 
 from dpip.base.http.errors import BadAnswer, HttpFailure
@@ -28,15 +27,16 @@ from dpip.ipfs.archive.zips import TAIL
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
+    from pathlib import Path
 
     from dpip.base.http.transport import Response
 
 READ_AHEAD = 16 * 1024
 """Extra bytes to request before a central directory: METADATA often is directly before it."""
-SMALL_FILE = 256 * 1024
-"""If a server sends a whole file instead of a range, accept it up to this size in bytes."""
 
 _CONTENT_RANGE = re.compile(r"bytes\s+(\d+)-(\d+)/(\d+|\*)", re.IGNORECASE)
+Part = tuple[int, bytes, int | None]
+"""Its first position, its bytes, and the size of the whole file if the server tells it."""
 
 
 class RangeMode(enum.IntEnum):
@@ -50,9 +50,9 @@ class RangeMode(enum.IntEnum):
 class RemoteFile:
     """A remote file, read in parts.
 
-    `modes` has the first mode to try, by `host_of`. `size`, in bytes, saves a request if suffix
-    ranges do not work. `spool` opens the file in which a whole download is stored, by default a
-    temporary one. Raises HttpFailure, BadAnswer for an inconsistent response, and Unreachable.
+    `modes` has the first mode to try, by `host_of`. `download` returns the path of the whole file,
+    if ranges do not work. `size`, in bytes, saves a request if suffix ranges do not. Raises
+    HttpFailure, BadAnswer for an inconsistent response, Unreachable, and the errors of `download`.
     """
 
     def __init__(
@@ -60,24 +60,24 @@ class RemoteFile:
         url: str,
         transport: Transport,
         modes: dict[str, RangeMode],
-        *,
+        download: Callable[[], Path],
         size: int | None = None,
-        spool: Callable[[], IO[bytes]] = tempfile.TemporaryFile,
     ) -> None:
         self.url = url
         self._transport = transport
         self._modes = modes
-        self._spool = spool
+        self._download = download
         self._host = host_of(url)
         self._size = size
         self._validator: str | None = None
         self._parts: dict[int, bytes] = {}
         self._whole: IO[bytes] | None = None
-        try:
-            self._open()
-        except BaseException:
-            self.close()
-            raise
+        if self._mode() is RangeMode.SUFFIX:
+            self._request_suffix()
+        if not self._parts and self._mode() is not RangeMode.WHOLE:
+            self._request_end()
+        if not self._parts:
+            self._open_whole()
 
     @property
     def size(self) -> int:
@@ -87,7 +87,7 @@ class RemoteFile:
 
     @property
     def is_whole(self) -> bool:
-        """Whether the server sent the whole file, which is now in the `spool` file."""
+        """Whether the whole file was downloaded."""
         return self._whole is not None
 
     def read(self, start: int, count: int) -> bytes:
@@ -96,10 +96,9 @@ class RemoteFile:
         return self._bytes(start, stop) if start < stop else b""
 
     def close(self) -> None:
-        """Close the spool file."""
+        """Close the whole file, if it was downloaded."""
         if self._whole is not None:
             self._whole.close()
-        self._parts.clear()
 
     # -- parts in memory
 
@@ -131,106 +130,75 @@ class RemoteFile:
                 stop = at
                 if at + len(part) == self.size:
                     start = max(0, start - READ_AHEAD)
-        self._request_absolute(start, stop)
+        if not self._request_absolute(start, stop):
+            self._open_whole()
+
+    def _open_whole(self) -> None:
+        path = self._download()
+        self._size, self._whole = path.stat().st_size, path.open("rb")
 
     # -- requests
 
-    def _open(self) -> None:
-        mode = self._modes.get(self._host, RangeMode.SUFFIX)
-        if mode is RangeMode.SUFFIX and self._request_suffix():
+    def _mode(self) -> RangeMode:
+        return self._modes.get(self._host, RangeMode.SUFFIX)
+
+    def _give_up(self, failed: RangeMode) -> None:
+        """Note that a mode does not work with this host."""
+        self._modes[self._host] = max(RangeMode(failed + 1), self._mode())
+
+    def _request_suffix(self) -> None:
+        """Request the end of the file, without knowing its size."""
+        part = self._request(RangeMode.SUFFIX, f"-{TAIL}", TAIL)
+        if part is None:
             return
-        if self._whole is None and mode is not RangeMode.WHOLE:
-            self._request_end()
-        if self._whole is None and not self._parts:
-            self._request_whole()
-
-    def _remember(self, mode: RangeMode) -> None:
-        """Note that no mode before `mode` works with this host."""
-        self._modes[self._host] = max(mode, self._modes.get(self._host, mode))
-
-    def _send(self, byte_range: str | None) -> Response:
-        headers = {"Accept-Encoding": "identity"}
-        if byte_range is not None:
-            headers["Range"] = f"bytes={byte_range}"
-            if self._validator is not None:
-                headers["If-Range"] = self._validator
-        return self._transport.send(Request(self.url, headers))
-
-    def _request_suffix(self) -> bool:
-        """Request the end of the file; return whether that worked."""
-        with self._send(f"-{TAIL}") as response:
-            part = _partial(response, TAIL)
-            if part is None:
-                self._step_down(response, RangeMode.ABSOLUTE)
-                return self._whole is not None
         first, data, total = part
         # A suffix range ends at the end of the file, so it gives the size even without a total.
         self._size = first + len(data) if total is None else total
-        if len(data) != min(TAIL, self._size) or first + len(data) != self._size:
-            self._remember(RangeMode.ABSOLUTE)
-            return False
-        self._validator = _strong(response.headers)
-        self._add_part(first, data)
-        return True
+        if len(data) == min(TAIL, self._size) and first + len(data) == self._size:
+            self._add_part(first, data)
+        else:
+            self._give_up(RangeMode.SUFFIX)
 
     def _request_end(self) -> None:
         """Request the end of the file by an absolute range, after its size if that is unknown."""
-        if self._size is None:
-            with self._send("0-0") as response:
-                part = _partial(response, 1)
-                if part is None:
-                    self._step_down(response, RangeMode.WHOLE)
-                else:
-                    self._size = part[2]
-        if self._size and self._whole is None:
+        if self._size is None and (part := self._request(RangeMode.ABSOLUTE, "0-0", 1)):
+            self._size = part[2]
+        if self._size:
             self._request_absolute(max(0, self._size - TAIL), self._size)
 
-    def _request_absolute(self, start: int, stop: int) -> None:
-        with self._send(f"{start}-{stop - 1}") as response:
-            part = _partial(response, stop - start)
-            if part is not None and part[0] == start and len(part[1]) == stop - start:
-                self._add_part(start, part[1])
-                self._validator = self._validator or _strong(response.headers)
-                return
-            self._step_down(response, RangeMode.WHOLE)
-        if self._whole is None:
-            self._request_whole()
+    def _request_absolute(self, start: int, stop: int) -> bool:
+        """Request a part of the file; return whether that worked."""
+        part = self._request(RangeMode.ABSOLUTE, f"{start}-{stop - 1}", stop - start)
+        if part is None:
+            return False
+        first, data, _ = part
+        if first != start or len(data) != stop - start:
+            self._give_up(RangeMode.ABSOLUTE)
+            return False
+        self._add_part(start, data)
+        return True
 
-    def _step_down(self, response: Response, mode: RangeMode) -> None:
-        """Remember the failed mode. Keep a whole file that was sent instead, unless it is large."""
-        status = response.status
+    def _request(self, mode: RangeMode, byte_range: str, limit: int) -> Part | None:
+        """Request a range. If the response is none, note what it tells, and leave it unread."""
+        sent = {"Accept-Encoding": "identity", "Range": f"bytes={byte_range}"}
+        if self._validator is not None:
+            sent["If-Range"] = self._validator
+        with self._transport.send(Request(self.url, sent)) as response:
+            status, headers, part = response.status, response.headers, _partial(response, limit)
+        if part is not None:
+            self._validator = self._validator or _strong(headers)
+            return part
         if status in {401, 403, 404, 410}:
             raise HttpFailure(without_credentials(response.url), status)
-        if self._validator not in {None, _strong(response.headers)}:
+        if self._validator not in {None, _strong(headers)}:
             raise BadAnswer(
                 f"{without_credentials(self.url)}: the file changed during the download"
             )
-        if status != 416:  # 416 is about this file, not about the host
-            self._remember(mode)
-        if status != 200:
-            return
-        length = response.headers.get("content-length", "")
-        if length.isdigit() and not _is_encoded(response.headers):
-            self._size = int(length)
-            claims = "bytes" in response.headers.get("accept-ranges", "").lower()
-            if mode is RangeMode.ABSOLUTE and claims and self._size > SMALL_FILE:
-                return
-        self._remember(RangeMode.WHOLE)
-        self._save_whole(response)
-
-    def _request_whole(self) -> None:
-        with self._send(None) as response:
-            if response.status != 200:
-                raise HttpFailure(without_credentials(response.url), response.status)
-            self._save_whole(response)
-
-    def _save_whole(self, response: Response) -> None:
-        target = self._spool()
-        size = 0
-        for chunk in response.chunks():
-            size += target.write(chunk)
-        self._size, self._whole = size, target
-        self._parts.clear()
+        if status == 200 and "bytes" not in headers.get("accept-ranges", "").lower():
+            self._give_up(RangeMode.ABSOLUTE)
+        elif status != 416:  # 416 is about this file, not about the host
+            self._give_up(mode)
+        return None
 
 
 def host_of(url: str) -> str:
@@ -238,8 +206,8 @@ def host_of(url: str) -> str:
     return ":".join(map(str, origin(url)[1:]))
 
 
-def _partial(response: Response, limit: int) -> tuple[int, bytes, int | None] | None:
-    """Return (first, data, total or None) of a consistent 206 response, else None."""
+def _partial(response: Response, limit: int) -> Part | None:
+    """Return the content of a consistent 206 response, else None."""
     found = _CONTENT_RANGE.fullmatch(response.headers.get("content-range", "").strip())
     if response.status != 206 or found is None or _is_encoded(response.headers):
         return None

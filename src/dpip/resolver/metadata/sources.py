@@ -21,19 +21,16 @@ choose an older version.
 
 from __future__ import annotations
 
-import shutil
-import tempfile
 from collections import Counter
-from contextlib import ExitStack
+from functools import partial
 from hashlib import sha256
-from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import origin, without_credentials
+from dpip.base.http.urls import origin
 from dpip.ipfs.archive import zips
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
@@ -134,16 +131,13 @@ class MetadataReader:
             return UnavailableFact("invalid", error.message)
 
     def _sdist(self, file: CandidateFile) -> CoreMetadata:
-        path, _ = self._downloads.get(file.url, file.filename, file.sha256)
+        path = self._downloads.path_of(file)
         return identified(self._builder().metadata(path, file.filename), file)
 
     def _wheel(self, file: CandidateFile) -> CoreMetadata:
         """Read the metadata of a wheel from the first source that has it."""
-        path = self._downloads.cached(file.sha256, file.filename)
-        if path is None and file.url.startswith("file:"):
-            path, _ = self._downloads.get(file.url, file.filename, file.sha256)
-        if path is not None:
-            return identified(wheel_metadata(path, file.filename), file)
+        if file.url.startswith("file:") or self._downloads.cached(file.sha256, file.filename):
+            return identified(wheel_metadata(self._downloads.path_of(file), file.filename), file)
         # Behind a proxy that caches, requests go on offline: it may have the answers.
         if self._config.offline and not self._transport.only_cached:
             raise NotOffline(f"the metadata of {file.filename} is not cached")
@@ -156,8 +150,7 @@ class MetadataReader:
                 self._balance[host_of(file.url)] = DISTRUSTED
         # Without a hash, the download would not be found again.
         if file.sha256 and file.size and file.size <= self._config.whole_up_to:
-            path, _ = self._downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
-            return identified(wheel_metadata(path, file.filename), file)
+            return identified(wheel_metadata(self._downloads.path_of(file), file.filename), file)
         return identified(self._by_ranges(file), file)
 
     # -- the metadata file
@@ -189,47 +182,18 @@ class MetadataReader:
     # -- the wheel itself
 
     def _by_ranges(self, file: CandidateFile) -> bytes:
-        """Read METADATA by range requests. If the server sends the whole wheel, keep it."""
-        with ExitStack() as stack:
-            whole: Path | None = None
-
-            def spool() -> IO[bytes]:
-                # Created only if needed, because a killed process would leave it behind.
-                nonlocal whole
-                directory = tempfile.TemporaryDirectory(prefix="dpip-wheel-")
-                whole = Path(stack.enter_context(directory)) / "wheel"
-                return whole.open("w+b")
-
-            url = file.url.partition("#")[0]
-            remote = RemoteFile(
-                url, self._transport, self._range_modes, size=file.size, spool=spool
-            )
-            # The reader of wheels does no I/O: it names the ranges that it needs, and `zips.run`
-            # gets them.
-            steps = archive_metadata.wheel_metadata(
-                file.filename, remote.size, whole=remote.is_whole
-            )
-            try:
-                text = zips.run(steps, remote.read)
-            except InvalidArchive as error:
-                raise BadMetadata(f"{file.filename}: {error}") from None
-            finally:
-                remote.close()
-            if whole is not None:
-                self._keep(whole, file)
-        return text
-
-    def _keep(self, whole: Path, file: CandidateFile) -> None:
-        """Keep a wheel that has arrived whole, so that it is not downloaded again to install it.
-
-        Unlike its parts, it can be checked against its hash. Raises HashMismatch.
-        """
-        path, digest = self._downloads.add(whole, file.filename)
-        if file.sha256 not in {None, digest}:
-            shutil.rmtree(path.parent, ignore_errors=True)
-            raise HashMismatch(
-                f"{without_credentials(file.url)}: sha256 is {digest}, not {file.sha256}"
-            )
+        """Read METADATA by range requests, or from a download, which is kept for the install."""
+        url, download = file.url.partition("#")[0], partial(self._downloads.path_of, file)
+        remote = RemoteFile(url, self._transport, self._range_modes, download, file.size)
+        # The reader of wheels does no I/O: it names the ranges that it needs, and `zips.run` gets
+        # them.
+        steps = archive_metadata.wheel_metadata(file.filename, remote.size, whole=remote.is_whole)
+        try:
+            return zips.run(steps, remote.read)
+        except InvalidArchive as error:
+            raise BadMetadata(f"{file.filename}: {error}") from None
+        finally:
+            remote.close()
 
 
 def parse_checked(text: bytes, file: CandidateFile) -> Dependencies:
