@@ -144,7 +144,7 @@ class PrefetchClient:
     def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
         """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
         self._proxy.add_file_hosts(wheels)
-        readers = {file: self.resolver((file.index or OWN,)).metadata for file in wheels}
+        readers = {file: self.resolver((file.index or OWN,)).readers.metadata for file in wheels}
 
         def read(file: CandidateFile) -> None:
             # Installs do not need these wheels.
