@@ -91,7 +91,7 @@ def test_no_solution() -> None:
     }
     with pytest.raises(NoSolution) as caught:
         answer(index)
-    facts = {str(getattr(each.cause, "fact", "")) for each in ancestry(caught.value.proof)}
+    facts = {each.fact for each in ancestry(caught.value.proof)}
     assert {"a 1", "b 1", "c 1", "c 2"} <= facts
 
 

@@ -69,7 +69,8 @@ def locked_file(
     """Return the file that an installer chooses for a locked package, or None if none fits."""
     pinned = Requirement(package.name, f"=={package.version}")
     given = UserRequirement(pinned, hashes=package.hashes)
-    listed = Candidates(ResolveRequest((given,), target, formats=formats), target, page, (given,))
+    request = ResolveRequest((given,), target, formats=formats)
+    listed = Candidates(page.name, request, target, page, (given,))
     # Several versions may match: `==2.0` also admits the local version `2.0+cpu`.
     for number in listed.universe.members(listed.matching(pinned)):
         for file in listed.installable(number):

@@ -26,15 +26,15 @@ from packaging.specifiers import InvalidSpecifier
 
 from dpip.resolver.names import wheel_name
 from dpip.resolver.search.environment import Forked
-from dpip.resolver.search.facts import Dependencies, Requirement, UnavailableFact
-from dpip.resolver.search.reasons import MissingProject, Obstacle, Unusable
+from dpip.resolver.search.facts import Dependencies, ProjectPage, Requirement, UnavailableFact
+from dpip.resolver.search.reasons import Unusable
 from dpip.resolver.solver.version_set import Universe
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from dpip.resolver.search.environment import Environment
-    from dpip.resolver.search.facts import CandidateFile, ProjectPage
+    from dpip.resolver.search.facts import CandidateFile
     from dpip.resolver.search.request import ResolveRequest, UserRequirement
     from dpip.resolver.solver.incompatibility import Versions
 
@@ -58,17 +58,18 @@ class Candidates:
 
     def __init__(
         self,
+        name: str,
         request: ResolveRequest,
         environment: Environment,
-        page: ProjectPage | MissingProject,
+        page: ProjectPage | UnavailableFact,
         given: tuple[UserRequirement, ...],
     ) -> None:
         self.request = request
         self.environment = environment
-        self.missing = page if isinstance(page, MissingProject) else None
-        self.page = None if isinstance(page, MissingProject) else page
-        self.name = page.name
-        self.universe = Universe(() if self.page is None else self.page.versions)
+        self.name = name
+        self.missing = page if isinstance(page, UnavailableFact) else None
+        self._page = page if isinstance(page, ProjectPage) else ProjectPage(name, (), ())
+        self.universe = Universe(self._page.versions)
         self.pinned = self._pinned(given) | self._preferred()
         """Versions pinned with `==`, a URL or by an earlier lock. Only these may be yanked."""
         self.hashes = frozenset(each for one in given for each in one.hashes)
@@ -122,9 +123,8 @@ class Candidates:
 
     def listed_files(self, number: int) -> tuple[CandidateFile, ...]:
         """Return all files of a version, as the page lists them."""
-        assert self.page is not None
         # The page has the newest version first, and that has the highest number.
-        return self.page.files[len(self.universe) - number]
+        return self._page.files[len(self.universe) - number]
 
     def installable(self, number: int) -> tuple[CandidateFile, ...]:
         """Return the compatible files of a usable version, best first."""
@@ -284,7 +284,7 @@ class Candidates:
             # Files are allowed, but all are wheels for other platforms or Pythons.
             return Unusable(self.name, "platform")
         # Each file has a reason against it, but an explanation names one for the whole version.
-        return min(reasons, key=lambda each: _OBSTACLE_ORDER[each.obstacle], default=NO_FILES)
+        return min(reasons, key=lambda each: _OBSTACLE_ORDER.index(each.obstacle), default=NO_FILES)
 
     def _ranked(self, number: int) -> RankedFiles:
         """Return the allowed files of a version with ranks, and the reasons against others."""
@@ -349,17 +349,7 @@ SOURCE = 1 << 40
 INCOMPATIBLE = 1 << 41
 """Rank of wheels that cannot be installed. Their metadata may still be read."""
 NO_FILES = Unusable("", "metadata", "no files")
-_OBSTACLE_ORDER: dict[Obstacle, int] = {
-    "yanked": 0,
-    "python": 1,
-    "platform": 2,
-    "format": 3,
-    "early": 4,
-    "hash": 5,
-    "date": 6,
-    "metadata": 7,
-    "url": 8,
-}
+_OBSTACLE_ORDER = ("yanked", "python", "format", "early", "hash", "date")
 """If the files of a version are excluded for different reasons, the first of these is named."""
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.resolver.search.reasons import Unusable
-from dpip.resolver.solver.incompatibility import External, Incompatibility, Learned
+from dpip.resolver.solver.incompatibility import Incompatibility
 from dpip.resolver.solver.pubgrub import ROOT, ROOT_MUST_BE, Edge, NoSolution, Solver, ancestry
 
 if TYPE_CHECKING:
@@ -44,7 +44,8 @@ def shorten(proof: Incompatibility, universes: Sequence[Versions]) -> Incompatib
             if shorter is None:
                 place += part
             else:
-                proof, facts = shorter, _premises(fewer, shorter)
+                used = set(leaves(shorter))
+                proof, facts = shorter, [fact for fact in fewer if fact in used]
         part //= 2
     return proof
 
@@ -54,47 +55,33 @@ def merge_facts(facts: Sequence[Incompatibility]) -> list[Incompatibility]:
 
     Versions with unreadable metadata have different error messages; the first one is kept.
     """
-    found: list[Incompatibility] = []
-    places: dict[tuple[Package, str, str], int] = {}
+    found: dict[object, Incompatibility] = {}
     for fact in facts:
-        reason = fact.cause.fact if isinstance(fact.cause, External) else None
+        reason = fact.fact
         if not isinstance(reason, Unusable) or len(fact.terms) != 1:
-            found.append(fact)
+            found[fact] = fact
             continue
-        package, versions = next(iter(fact.terms.items()))
+        [(package, versions)] = fact.terms.items()
         key = (package, reason.obstacle, "" if reason.obstacle == "metadata" else reason.detail)
-        place = places.setdefault(key, len(found))
-        if place == len(found):
-            found.append(fact)
-        else:
-            first = found[place]
-            found[place] = Incompatibility({package: first.terms[package] | versions}, first.cause)
-    return found
-
-
-def _premises(facts: Sequence[Incompatibility], proof: Incompatibility) -> list[Incompatibility]:
-    causes = {id(leaf.cause) for leaf in leaves(proof)}
-    return [fact for fact in facts if id(fact.cause) in causes]
+        first = found.get(key, fact)
+        found[key] = Incompatibility({package: first.terms[package] | versions}, first.fact)
+    return list(found.values())
 
 
 def leaves(proof: Incompatibility) -> list[Incompatibility]:
     """Return the facts that a proof is based on, except that the root must be installed."""
-    return [
-        each
-        for each in ancestry(proof)
-        if isinstance(each.cause, External) and each.cause.fact != ROOT_MUST_BE
-    ]
+    return [each for each in ancestry(proof) if not each.parents and each.fact != ROOT_MUST_BE]
 
 
 def contradiction(
     facts: Sequence[Incompatibility], universes: Sequence[Versions]
 ) -> Incompatibility | None:
     """Return a proof that the facts contradict each other, or None."""
-    solver = Solver(_FactsOnlyProvider(universes))
+    solver = Solver(_FactsOnlyProvider())
     for universe in universes[1:]:
         solver.add(universe)
     for fact in facts:
-        solver.add_incompatibility(dict(fact.terms), fact.cause)
+        solver.remember(fact)
     try:
         solver.run()
     except NoSolution as verdict:
@@ -104,12 +91,6 @@ def contradiction(
 
 class _FactsOnlyProvider:
     """A provider without any requirements besides the facts given to the solver."""
-
-    def __init__(self, universes: Sequence[Versions]) -> None:
-        self.universes = universes
-
-    def universe(self, package: Package) -> Versions:
-        return self.universes[package]
 
     def choose(self, _package: Package, allowed: Versions, _solver: Solver) -> Versions | Rejection:
         return 1 << (allowed.bit_length() - 1)
@@ -130,33 +111,15 @@ def steps(proof: Incompatibility) -> list[Incompatibility]:
     The longer derivation comes last, directly before the step that uses it.
     """
     found: list[Incompatibility] = []
-    sizes: dict[int, int] = {}
-    stack = [proof]
-    while stack:
-        each = stack[-1]
-        waiting = [parent for parent in _learned_parents(each) if id(parent) not in sizes]
-        if waiting:
-            stack += waiting
-            continue
-        stack.pop()
-        if id(each) not in sizes:
-            sizes[id(each)] = 1 + sum(sizes[id(parent)] for parent in _learned_parents(each))
-    seen: set[int] = set()
+    seen: set[Incompatibility] = set()
     plan = [(proof, False)]
     while plan:
         each, expanded = plan.pop()
         if expanded:
             found.append(each)
-        elif id(each) not in seen and isinstance(each.cause, Learned):
-            seen.add(id(each))
-            parents = sorted(_learned_parents(each), key=lambda parent: sizes[id(parent)])
+        elif each.parents and each not in seen:
+            seen.add(each)
+            parents = sorted(each.parents, key=lambda parent: parent.steps)
             plan.append((each, True))
             plan += [(parent, False) for parent in reversed(parents)]
     return found
-
-
-def _learned_parents(each: Incompatibility) -> list[Incompatibility]:
-    if not isinstance(each.cause, Learned):
-        return []
-    parents = (each.cause.left, each.cause.right)
-    return [parent for parent in parents if isinstance(parent.cause, Learned)]

@@ -29,16 +29,10 @@ from dpip.resolver.locations import same_place
 from dpip.resolver.search.candidates import Candidates
 from dpip.resolver.search.environment import Forked
 from dpip.resolver.search.facts import ProjectPage, Requirement, UnavailableFact, page_key
-from dpip.resolver.search.reasons import (
-    Constrained,
-    MissingProject,
-    Requires,
-    SameVersion,
-    Unusable,
-)
+from dpip.resolver.search.reasons import SAME_VERSION, Constrained, Requires, Unusable
 from dpip.resolver.search.request import FormatControl, ReleaseControl
 from dpip.resolver.search.sources import sources_of
-from dpip.resolver.solver.pubgrub import ROOT, Edge, Rejection
+from dpip.resolver.solver.pubgrub import ROOT, ROOT_VERSION, Edge, Rejection
 from dpip.resolver.solver.version_set import ABSENT, Universe
 
 if TYPE_CHECKING:
@@ -117,7 +111,7 @@ class CandidateFinder:
                     exclude_newer=None,
                     exclude_newer_packages={},
                 )
-            fresh = Candidates(rules, self.environment, page, given)
+            fresh = Candidates(name, rules, self.environment, page, given)
             # Prefetching threads call this too; all must share one object.
             found = self._candidates.setdefault(name, fresh)
         return found
@@ -130,7 +124,7 @@ class CandidateFinder:
                 versions &= candidates.matching(given.requirement)
         return versions
 
-    def _page(self, name: str) -> ProjectPage | MissingProject | None:
+    def _page(self, name: str) -> ProjectPage | UnavailableFact | None:
         """Return the versions and files of a project, or None if they are not known yet."""
         direct = self.direct_references.get(name)
         if direct is not None:
@@ -141,11 +135,8 @@ class CandidateFinder:
             # It has a source that was not read yet. When the search finds this page missing, it
             # reads the source and starts again (`single.py`).
             return None
-        page = self.facts.project(keys[0])
-        if isinstance(page, UnavailableFact):
-            # This is no error yet: another version of whatever requires it may do without.
-            return MissingProject(name, page)
-        return page
+        # An UnavailableFact is no error yet: another version of what requires it may do without.
+        return self.facts.project(keys[0])
 
     def has_unread_source(self, name: str) -> bool:
         """Return whether a project has a source that the search has not looked at yet."""
@@ -310,9 +301,8 @@ class IndexProvider:
         # Say foo 2 was decided, but what foo[bar] 2 requires has led to a conflict. Telling the
         # solver that foo 2 rules out all other versions of foo[bar] makes it go back on foo, in one
         # step.
-        key = self.keys[package]
         others = self.universe(package) & ~decided & ~ABSENT
-        return Rejection({leader: decided, package: others}, SameVersion(key.name, key.extra))
+        return Rejection({leader: decided, package: others}, SAME_VERSION)
 
     def _metadata(self, name: str, file: CandidateFile) -> Dependencies | UnavailableFact:
         found = self.finder.dependencies(name, file)
@@ -328,7 +318,7 @@ class IndexProvider:
         """
         key = self.keys[package]
         if key.extra:
-            yield Edge(self.leader(package), version, SameVersion(key.name, key.extra))
+            yield Edge(self.leader(package), version, SAME_VERSION)
         requirements = self.requirements(package, version)
         new: list[tuple[PackageKey, Requires]] = []
         for reason in requirements:
@@ -411,7 +401,7 @@ class IndexProvider:
     def _read_requirements(self, package: Package, version: Versions) -> list[Requires]:
         if package == ROOT:
             return [
-                Requires("", requirement, given.origin)
+                Requires(ROOT, "", requirement, given.origin)
                 for given in self.finder.request.requirements
                 for requirement in self.finder.active_requirements((given.requirement,), "")
             ]
@@ -419,11 +409,10 @@ class IndexProvider:
             return []
         key = self.keys[package]
         candidates = self._candidates(key.name)
-        # Such as "foo[bar] 1.0". By this text `report.py` knows whose requirement it is.
         parent = f"{key} {candidates.universe.text(version.bit_length() - 1)}"
         record, _ = candidates.chosen(version)
         return [
-            Requires(parent, each)
+            Requires(package, parent, each)
             for each in self.finder.active_requirements(record.requires, key.extra)
         ]
 
@@ -450,8 +439,6 @@ class IndexProvider:
 
 
 ROOT_UNIVERSE = Universe(("0",))
-ROOT_VERSION = ROOT_UNIVERSE.released
-"""The only version of the root."""
 
 
 def package_keys(requirement: Requirement) -> list[PackageKey]:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 if TYPE_CHECKING:
-    from dpip.resolver.search.facts import Requirement, UnavailableFact
+    from dpip.resolver.search.facts import Requirement
     from dpip.resolver.search.request import UserRequirement
 
 Obstacle = Literal[
@@ -18,7 +18,10 @@ Obstacle = Literal[
 class Requires(msgspec.Struct, frozen=True):
     """A version requires a project. `parent` is empty for the user's own requirements."""
 
+    package: int
+    """The solver's number for the package that has the requirement."""
     parent: str
+    """That package with its version, such as "foo[bar] 1.0"."""
     requirement: Requirement
     origin: str = ""
 
@@ -37,18 +40,4 @@ class Unusable(msgspec.Struct, frozen=True):
     detail: str = ""
 
 
-class MissingProject(msgspec.Struct, frozen=True):
-    """A project whose page cannot be read or does not exist."""
-
-    name: str
-    unavailable: UnavailableFact
-
-
-class SameVersion(msgspec.Struct, frozen=True):
-    """A project and its extra must have the same version."""
-
-    name: str
-    extra: str
-
-
-Reason = Requires | Constrained | Unusable | MissingProject | SameVersion
+SAME_VERSION = "a project and its extra must have the same version"

@@ -20,16 +20,18 @@ such as a line of requirements.txt. They are also returned as data (`Bound`), fo
 
 from __future__ import annotations
 
+from collections import Counter
 from datetime import UTC, datetime
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from msgspec.structs import asdict
 
 from dpip.resolver.names import wheel_name
 from dpip.resolver.search import proof as proofs
 from dpip.resolver.search.facts import Requirement
-from dpip.resolver.search.reasons import Constrained, Requires, SameVersion, Unusable
-from dpip.resolver.solver.incompatibility import External, Learned
+from dpip.resolver.search.reasons import SAME_VERSION, Constrained, Requires, Unusable
 from dpip.resolver.solver.pubgrub import ROOT, ROOT_MUST_BE
 from dpip.resolver.solver.version_set import ABSENT
 
@@ -102,17 +104,7 @@ class Explanation(msgspec.Struct, frozen=True):
             "error": "no-answer",
             "environment": self.environment,
             "lines": list(self.lines),
-            "bounds": [
-                {
-                    "kind": bound.kind,
-                    "name": bound.name,
-                    "text": bound.text,
-                    "requirement": bound.requirement,
-                    "origin": bound.origin,
-                    "versions": list(bound.versions),
-                }
-                for bound in self.bounds
-            ],
+            "bounds": [{**asdict(each), "versions": list(each.versions)} for each in self.bounds],
             "hints": list(self.hints),
             "further": [conflict.as_dict() for conflict in self.further],
         }
@@ -139,9 +131,8 @@ def _bounds(
     """Return the facts of a proof as data, without those that `_is_implicit` leaves unsaid."""
     found = []
     for fact in facts:
-        assert isinstance(fact.cause, External)
-        match fact.cause.fact:
-            case Requires(parent, requirement, origin) as reason:
+        match fact.fact:
+            case Requires(_, parent, requirement, origin) as reason:
                 kind = _kind(reason, provider)
                 text = wording.fact(fact)
                 where = origin or parent
@@ -173,9 +164,9 @@ class _ProofText:
     def __init__(self, wording: Wording) -> None:
         self.wording = wording
         self.lines: list[str] = []
-        self._folded: dict[int, list[Incompatibility]] = {}
-        """The premises of each step that has no sentence of its own, by its `id`."""
-        self._lines_by_step: dict[int, int] = {}
+        self._folded: dict[Incompatibility, list[Incompatibility]] = {}
+        """The premises of each step that has no sentence of its own."""
+        self._lines_by_step: dict[Incompatibility, int] = {}
         """The number of the sentence of each other step, from 1."""
 
     def render(self, proof: Incompatibility) -> list[str]:
@@ -184,12 +175,12 @@ class _ProofText:
         if not steps:
             # One fact is the whole proof: the user requires a project or version that is not there.
             return [f"Because {self.wording.fact(proof)}, {CONCLUSION}."]
-        uses = _uses(steps)
+        uses = Counter(parent for step in steps for parent in step.parents)
         # Premises come before the steps that use them.
         for step in steps:
             premises = self._premises(step)
             if step is not proof and self._can_fold(step, premises, uses):
-                self._folded[id(step)] = premises
+                self._folded[step] = premises
             else:
                 self._add_sentence(step, premises, proof)
         omitted = len(self.lines) - MAX_LINES
@@ -199,23 +190,22 @@ class _ProofText:
 
     def _premises(self, step: Incompatibility) -> list[Incompatibility]:
         """Return the premises of a step, with merged steps replaced by their own premises."""
-        assert isinstance(step.cause, Learned)
         found: list[Incompatibility] = []
-        for parent in (step.cause.left, step.cause.right):
-            found += self._folded.get(id(parent), [parent])
+        for parent in step.parents:
+            found += self._folded.get(parent, [parent])
         return [each for each in dict.fromkeys(found) if not _is_implicit(each)]
 
     def _can_fold(
-        self, step: Incompatibility, premises: list[Incompatibility], uses: dict[int, int]
+        self, step: Incompatibility, premises: list[Incompatibility], uses: Counter[Incompatibility]
     ) -> bool:
         """Return whether a step needs no sentence, because later ones can name its premises."""
         # Facts with the same subject count once, because they can share a clause.
-        clauses = len({self.wording.subject(premise) or id(premise) for premise in premises})
+        clauses = len({self.wording.subject(premise) or premise for premise in premises})
         if clauses >= MAX_FACTS_PER_SENTENCE:
             return False  # The step that uses it adds at least one more.
         # A step that is used several times is said once, and then referred to by its line. But a
         # single premise is as short as that reference.
-        return uses[id(step)] == 1 or clauses < 2
+        return uses[step] == 1 or clauses < 2
 
     def _add_sentence(
         self, step: Incompatibility, premises: list[Incompatibility], proof: Incompatibility
@@ -226,10 +216,10 @@ class _ProofText:
         grouped = self._group_similar(premises)
         opening = "Because"
         for premise in sorted(premises, key=lambda each: self._sort_key(each, previous_line)):
-            line = self._lines_by_step.get(id(premise))
-            if id(premise) in grouped:
+            line = self._lines_by_step.get(premise)
+            if premise in grouped:
                 # All facts of a group have the same clause, and `_and` keeps one.
-                clauses.append(grouped[id(premise)])
+                clauses.append(grouped[premise])
             elif line is None:
                 clauses.append(self.wording.fact(premise))
             elif line == previous_line and opening == "Because":
@@ -243,25 +233,24 @@ class _ProofText:
         else:
             # It follows from the previous sentence alone, with facts that go without saying.
             self.lines.append(f"So {conclusion}.")
-        self._lines_by_step[id(step)] = len(self.lines)
+        self._lines_by_step[step] = len(self.lines)
 
-    def _group_similar(self, premises: list[Incompatibility]) -> dict[int, str]:
+    def _group_similar(self, premises: list[Incompatibility]) -> dict[Incompatibility, str]:
         """Return one clause for each group of similar facts about several versions."""
         groups: dict[object, list[Incompatibility]] = {}
         for premise in premises:
-            groups.setdefault(self.wording.subject(premise) or id(premise), []).append(premise)
-        found: dict[int, str] = {}
+            groups.setdefault(self.wording.subject(premise) or premise, []).append(premise)
+        found: dict[Incompatibility, str] = {}
         for group in groups.values():
             if len(group) >= MIN_GROUPED_FACTS:
-                found |= dict.fromkeys(map(id, group), self.wording.group(group))
+                found |= dict.fromkeys(group, self.wording.group(group))
         return found
 
     def _sort_key(self, premise: Incompatibility, previous_line: int) -> int:
         """Order the premises of a sentence from what the reader knows to where the way ends."""
-        if self._lines_by_step.get(id(premise)) == previous_line:
+        if self._lines_by_step.get(premise) == previous_line:
             return 0
-        fact = premise.cause.fact if isinstance(premise.cause, External) else None
-        match fact:
+        match premise.fact:
             case Requires(parent=""):
                 return 1  # "you require app"
             case Requires():
@@ -272,22 +261,9 @@ class _ProofText:
                 return 3  # A constraint, or an earlier conclusion.
 
 
-def _uses(steps: list[Incompatibility]) -> dict[int, int]:
-    """Return how many steps have each incompatibility as a premise, by its `id`."""
-    found: dict[int, int] = {}
-    for step in steps:
-        assert isinstance(step.cause, Learned)
-        for parent in (step.cause.left, step.cause.right):
-            found[id(parent)] = found.get(id(parent), 0) + 1
-    return found
-
-
 def _is_implicit(each: Incompatibility) -> bool:
     """Return whether a fact only links a project to its extras, or the root to itself."""
-    if not isinstance(each.cause, External):
-        return False
-    fact = each.cause.fact
-    return fact == ROOT_MUST_BE or isinstance(fact, SameVersion)
+    return each.fact in (ROOT_MUST_BE, SAME_VERSION)
 
 
 def _python_of(tag: str) -> tuple[int, ...]:
@@ -322,18 +298,16 @@ class Wording:
         self.provider = provider
         self._unusable: dict[str, Versions] = {}
         """The versions that a fact of this proof calls unusable, by project."""
-        self._subjects: dict[int, tuple[Package, Package] | None] = {}
+        self.subject = cache(self._subject)
         for fact in facts:
-            if isinstance(fact.cause, External) and isinstance(fact.cause.fact, Unusable):
+            if isinstance(fact.fact, Unusable):
                 for package, versions in fact.terms.items():
                     name = provider.keys[package].name
                     self._unusable[name] = self._unusable.get(name, 0) | versions
 
     def fact(self, incompatibility: Incompatibility) -> str:
         """Return a fact as a clause."""
-        if not isinstance(incompatibility.cause, External):
-            return self.conclusion(incompatibility)
-        match incompatibility.cause.fact:
+        match incompatibility.fact:
             case Requires() as reason:
                 return self._requires(reason, incompatibility)
             case Constrained(given):
@@ -346,15 +320,16 @@ class Wording:
                 if reason.obstacle == "platform":
                     return self._without_wheel(text, package, versions)
                 return self._obstacle(reason, text)
-            case SameVersion(name, extra):
-                return f"{name}[{extra}] is {name}"
         return self.conclusion(incompatibility)
 
     def _requires(self, reason: Requires, incompatibility: Incompatibility) -> str:
         """Return a clause such as "you require app (r.txt, line 1)" or "app ≥ 2 requires lib"."""
         requirement = reason.requirement
         if reason.parent:
-            verb, where = f"{self._requiring_versions(reason, incompatibility)} requires", ""
+            # `reason.parent` names only the first version that the solver has tried. For each
+            # further one with the same requirement, the solver has widened the term.
+            versions = self.versions(reason.package, incompatibility.terms[reason.package])
+            verb, where = f"{versions} requires", ""
         else:
             verb, where = "you require", f" ({reason.origin})"
         line = str(Requirement(requirement.name, requirement.specifier, requirement.extras))
@@ -368,32 +343,12 @@ class Wording:
             where += f" (your override, {overrides[0].origin})"
         return f"{verb} {line}{where}{self._unmatched(reason)}"
 
-    def _requiring_versions(self, reason: Requires, incompatibility: Incompatibility) -> str:
-        """Return all versions that have a requirement.
-
-        `reason.parent` names only the first that the solver has tried. For each further one with
-        the same requirement, the solver has widened the term.
-        """
-        for package, versions in incompatibility.terms.items():
-            if self._is_parent(package, reason):
-                return self.versions(package, versions)
-        return reason.parent
-
-    def subject(self, incompatibility: Incompatibility) -> tuple[Package, Package] | None:
-        """Return (parent, child) for a requirement of a version on a project."""
-        # None is a result too, so the ellipsis marks one that is not computed yet.
-        known = self._subjects.get(id(incompatibility), ...)
-        if known is ...:
-            known = self._subjects[id(incompatibility)] = self._subject(incompatibility)
-        return known
-
     def _subject(self, incompatibility: Incompatibility) -> tuple[Package, Package] | None:
-        cause = incompatibility.cause
-        if not isinstance(cause, External) or not isinstance(cause.fact, Requires):
+        """Return (parent, child) for a requirement of a version on a project."""
+        reason = incompatibility.fact
+        if not isinstance(reason, Requires):
             return None
-        reason = cause.fact
-        parent = next((p for p in incompatibility.terms if self._is_parent(p, reason)), ROOT)
-        name = reason.requirement.name
+        parent, name = reason.package, reason.requirement.name
         children = [
             p
             for p in incompatibility.terms
@@ -416,18 +371,13 @@ class Wording:
         who, what = self.versions(parent, parents), _any_of(self.versions(child, admitted))
         return f"{who} requires {what} ({len(facts)} requirements, each version its own)"
 
-    def _is_parent(self, package: Package, reason: Requires) -> bool:
-        """Return whether a package has the requirement. `reason.parent` is like "foo[bar] 1.0"."""
-        return package != ROOT and reason.parent.startswith(f"{self.provider.keys[package]} ")
-
     def _unmatched(self, reason: Requires) -> str:
         """Return a remark if no existing version matches a requirement."""
         name = reason.requirement.name
         candidates = self.provider.finder.candidates(name)
         if candidates is None:
             return ""
-        if candidates.missing is not None:
-            unavailable = candidates.missing.unavailable
+        if unavailable := candidates.missing:
             if unavailable.cause == "not-found":
                 return f", but no index has a project {name}"
             detail = unavailable.detail or unavailable.cause

@@ -15,36 +15,30 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
-
 Package = int
 Versions = int
-
-
-class Learned(msgspec.Struct, frozen=True):
-    """Derived from two others by resolution on one package."""
-
-    left: Incompatibility
-    right: Incompatibility
-
-
-class External(msgspec.Struct, frozen=True):
-    """Given by the provider. `fact` is the provider's reason, for explanations."""
-
-    fact: Any
 
 
 class Incompatibility:
     """Terms, by package, that cannot all be true.
 
-    Compared by identity. Only `widen` changes it.
+    It is either given by the provider, and `fact` is the provider's reason, for explanations; or
+    it is learned from two `parents`. Compared by identity. Only `widen` changes it.
     """
 
-    __slots__ = ("cause", "terms")
+    __slots__ = ("fact", "parents", "steps", "terms")
 
-    def __init__(self, terms: dict[Package, Versions], cause: Learned | External) -> None:
+    def __init__(
+        self,
+        terms: dict[Package, Versions],
+        fact: Any = None,
+        parents: tuple[Incompatibility, ...] = (),
+    ) -> None:
         self.terms = terms
-        self.cause = cause
+        self.fact = fact
+        self.parents = parents
+        self.steps: int = 1 + sum(parent.steps for parent in parents) if parents else 0
+        """The length of its derivation."""
 
     def widen(self, package: Package, versions: Versions) -> None:
         """Extend the incompatibility to more versions of `package`.
@@ -76,4 +70,4 @@ def resolve_on(
         del terms[package]
     else:
         terms[package] = union
-    return Incompatibility(terms, Learned(left, right))
+    return Incompatibility(terms, parents=(left, right))

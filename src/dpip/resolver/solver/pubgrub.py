@@ -26,7 +26,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from dpip.resolver.solver.incompatibility import External, Incompatibility, Learned, resolve_on
+from dpip.resolver.solver.incompatibility import Incompatibility, resolve_on
 from dpip.resolver.solver.partial_solution import PartialSolution
 from dpip.resolver.solver.version_set import ABSENT
 
@@ -37,6 +37,8 @@ if TYPE_CHECKING:
     from dpip.resolver.solver.partial_solution import Assignment
 
 ROOT: Package = 0
+ROOT_VERSION: Versions = 1 << 1
+"""The only version of the root."""
 ROOT_MUST_BE = "the root must be"
 """The fact that the root must be installed. Every search starts with it."""
 CONFLICTS_BEFORE_SWAP = 2
@@ -64,10 +66,6 @@ class Provider(Protocol):
     A method may raise an exception if a fact is missing. The solver's state is then unchanged, and
     the next `run` repeats the call. Results must depend on facts and arguments only.
     """
-
-    def universe(self, package: Package) -> Versions:
-        """Return the set of all versions of a package, including "not installed"."""
-        ...
 
     def choose(self, package: Package, allowed: Versions, solver: Solver) -> Versions | Rejection:
         """Return the version of `allowed` to try, or the reason why some of them are excluded."""
@@ -111,7 +109,7 @@ class Solver:
         self._wins: dict[Package, int] = {}
         self._new_winners: list[Package] = []
         self._changed: list[Package] = [ROOT]
-        self.add(provider.universe(ROOT))
+        self.add(ROOT_VERSION | ABSENT)
         self.forbid({ROOT: ABSENT}, ROOT_MUST_BE)
 
     def add(self, everything: Versions) -> Package:
@@ -123,15 +121,15 @@ class Solver:
 
     def forbid(self, terms: dict[Package, Versions], fact: Any) -> Incompatibility:
         """Add an incompatibility with the provider's reason."""
-        return self.add_incompatibility(terms, External(fact))
-
-    def add_incompatibility(
-        self, terms: dict[Package, Versions], cause: External | Learned
-    ) -> Incompatibility:
-        """Add an incompatibility. It takes effect with the next propagation."""
         # A term with all versions is always true, and can be omitted.
         telling = {p: term for p, term in terms.items() if term != self._everything[p]}
-        return self._remember(Incompatibility(telling, cause))
+        return self.remember(Incompatibility(telling, fact))
+
+    def remember(self, incompatibility: Incompatibility) -> Incompatibility:
+        """Add an incompatibility. It takes effect with the next propagation."""
+        for package in incompatibility.terms:
+            self._involving[package].append(incompatibility)
+        return incompatibility
 
     def run(self) -> dict[Package, Versions]:
         """Return the version of every package in the solution. Raises NoSolution."""
@@ -207,11 +205,6 @@ class Solver:
             added.widen(package, version)
         return None if self.partial.remaining[edge.package] & edge.allowed else added
 
-    def _remember(self, incompatibility: Incompatibility) -> Incompatibility:
-        for package in incompatibility.terms:
-            self._involving[package].append(incompatibility)
-        return incompatibility
-
     def _propagate(self) -> None:
         changed = self._changed
         while changed:
@@ -250,7 +243,7 @@ class Solver:
             newest, level = self._latest(current)
             if newest.cause is None or level < newest.level:
                 if current is not conflict:
-                    self._remember(current)
+                    self.remember(current)
                 self.partial.backtrack(level)
                 return current
             self._blame(newest.package, newest.cause)
@@ -302,13 +295,11 @@ class Solver:
 
 def ancestry(proof: Incompatibility) -> Iterator[Incompatibility]:
     """Yield an incompatibility and all its direct and indirect premises, each once."""
-    seen: set[int] = set()
+    seen: set[Incompatibility] = set()
     stack = [proof]
     while stack:
         current = stack.pop()
-        if id(current) in seen:
-            continue
-        seen.add(id(current))
-        yield current
-        if isinstance(current.cause, Learned):
-            stack += [current.cause.right, current.cause.left]
+        if current not in seen:
+            seen.add(current)
+            yield current
+            stack += reversed(current.parents)
