@@ -7,7 +7,9 @@ A marker is a tree of `And`, `Or` and `Comparison`. This module evaluates it in 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from functools import lru_cache
+from operator import eq, ge, gt, le, lt, ne
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -46,6 +48,7 @@ _OLD_NAMES = {
     "python_implementation": "platform_python_implementation",
 }
 _TURNED = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
+_FOR_TEXTS = {"==": eq, "===": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
 _TOKEN = re.compile(
     r"""\s*(?:
     (?P<paren>[()])
@@ -189,42 +192,18 @@ def evaluate(node: Node, environment: Mapping[str, str], extra: str = "") -> boo
         return all(evaluate(part, environment, extra) for part in node.parts)
     if isinstance(node, Or):
         return any(evaluate(part, environment, extra) for part in node.parts)
-    if node.variable == "extra":
-        return compare(extra, node.operator, node.literal)
-    value = environment.get(node.variable, "")
-    if node.is_reversed:
-        return (node.literal in value) is (node.operator == "in")
-    return compare(value, node.operator, node.literal, versions=_is_versions(node.variable))
-
-
-def _is_versions(variable: str) -> bool:
-    return variable in VERSIONS or variable == "platform_release"
-
-
-def compare(value: str, operator: str, literal: str, *, versions: bool = False) -> bool:
-    """Compare two values as versions if both are valid versions, else as text (PEP 508)."""
+    variable, operator, literal = node.variable, node.operator, node.literal
+    value = extra if variable == "extra" else environment.get(variable, "")
     if operator in {"in", "not in"}:
-        return (value in literal) is (operator == "in")
-    if versions:
-        try:
+        is_inside = literal in value if node.is_reversed else value in literal
+        return is_inside is (operator == "in")
+    # Values are compared as versions if both are valid versions, else as text (PEP 508).
+    if variable in VERSIONS or variable == "platform_release":
+        with suppress(InvalidSpecifier, InvalidVersion):
             return _specifier(operator + literal).contains(parse_version(value), prereleases=True)
-        except (InvalidSpecifier, InvalidVersion):
-            pass
-    return _compare_text(value, operator, literal)
+    return operator in _FOR_TEXTS and _FOR_TEXTS[operator](value, literal)
 
 
 @lru_cache(maxsize=1024)
 def _specifier(text: str) -> Specifier:
     return Specifier(text)
-
-
-def _compare_text(value: str, operator: str, literal: str) -> bool:
-    if operator in {"==", "==="}:
-        return value == literal
-    if operator == "!=":
-        return value != literal
-    if operator in {"<", ">"}:
-        return value < literal if operator == "<" else value > literal
-    if operator in {"<=", ">="}:
-        return value <= literal if operator == "<=" else value >= literal
-    return False

@@ -288,12 +288,8 @@ class Candidates:
 
     def _ranked(self, number: int) -> RankedFiles:
         """Return the allowed files of a version with ranks, and the reasons against others."""
-        found = self._by_rank.get(number)
-        if found is None:
-            found = self._by_rank[number] = self._rank_all(number)
-        return found
-
-    def _rank_all(self, number: int) -> RankedFiles:
+        if number in self._by_rank:
+            return self._by_rank[number]
         kept: list[tuple[int, CandidateFile]] = []
         reasons: list[Unusable] = []
         for file in self.listed_files(number):
@@ -310,7 +306,7 @@ class Candidates:
             if any(file.filename.count("-") == BUILD_TAG_HYPHENS for _, file in kept):
                 kept.sort(key=lambda each: build_number(each[1]), reverse=True)
             kept.sort(key=lambda each: each[0])
-        return kept, reasons
+        return self._by_rank.setdefault(number, (kept, reasons))
 
     def _rank(self, file: CandidateFile) -> int:
         """Rank a file: compatible wheels, then source archives, then incompatible wheels."""

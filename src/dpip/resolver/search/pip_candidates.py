@@ -142,10 +142,6 @@ class PipCandidates:
         self._files: dict[int, CandidateFile | None] = {}
         self._rejected = 0
 
-    def version(self, file: CandidateFile) -> str:
-        """Return the version of a file that was chosen."""
-        return self._universe.text(self._number(file))
-
     def is_prerelease(self, file: CandidateFile) -> bool:
         """Return whether a file that was chosen is of a pre-release."""
         return bool(self._universe.prereleases >> self._number(file) & 1)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from dpip.resolver.markers.environment import admits_exactly
 from dpip.resolver.search import direct_requirements, report
 from dpip.resolver.search.facts import FactRequest
 from dpip.resolver.search.prefetch import predict_requests
-from dpip.resolver.search.provider import CandidateFinder, IndexProvider, MissingFacts
+from dpip.resolver.search.provider import CandidateFinder, IndexProvider, MissingFacts, PackageKey
 from dpip.resolver.search.result import Impossible, Pin, Solution
 from dpip.resolver.solver.pubgrub import NoSolution, Solver
 
@@ -72,31 +75,24 @@ class EnvironmentSearch:
         return None
 
 
-class DependencyGraph:
-    """Which projects of a solution require which others, by name."""
-
-    def __init__(self, provider: IndexProvider, decided: Mapping[Package, Versions]) -> None:
-        self.extras: dict[str, set[str]] = {}
-        self.requires: dict[str, set[str]] = {}
-        self.required_by: dict[str, set[str]] = {}
-        for package, version in decided.items():
-            key = provider.keys[package]
-            if key.extra:
-                self.extras.setdefault(key.name, set()).add(key.extra)
-            for reason in provider.requirements(package, version):
-                name = reason.requirement.name
-                self.required_by.setdefault(name, set()).add(key.name or reason.origin)
-                self.requires.setdefault(key.name, set()).add(name)
-
-
-def pins(provider: IndexProvider, decided: Mapping[Package, Versions]) -> list[Pin]:
-    """Return the pins of a solution, sorted by name."""
-    graph = DependencyGraph(provider, decided)
-    return [
-        _pin(provider, package, version, graph)
-        for package, version in sorted(decided.items(), key=lambda each: provider.keys[each[0]])
-        if package and not provider.keys[package].extra
-    ]
+def pins(provider: IndexProvider, decided: Mapping[Package, Versions]) -> Iterator[Pin]:
+    """Yield the pins of a solution, sorted by name."""
+    chosen = {provider.keys[package]: version for package, version in decided.items() if package}
+    requires, required_by = defaultdict(set), defaultdict(set)
+    for package, version in decided.items():
+        parent = provider.keys[package].name
+        for reason in provider.requirements(package, version):
+            requires[parent].add(reason.requirement.name)
+            required_by[reason.requirement.name].add(parent or reason.origin)
+    for name in sorted(key.name for key in chosen if not key.extra):
+        pin = _pin(provider.finder, name, chosen[PackageKey(name)])
+        extras = {each for each in pin.record.extras if each and PackageKey(name, each) in chosen}
+        yield replace(
+            pin,
+            extras=tuple(sorted(extras)),
+            requires=tuple(sorted(requires[name] - {name})),
+            wanted_by=tuple(sorted(required_by[name])),
+        )
 
 
 def warnings(
@@ -135,21 +131,15 @@ def _refused_by_pip(python: str, found: Sequence[Pin]) -> Iterator[str]:
                 break
 
 
-def _pin(
-    provider: IndexProvider,
-    package: Package,
-    version: Versions,
-    graph: DependencyGraph,
-) -> Pin:
-    name = provider.keys[package].name
-    candidates = provider.finder.candidates(name)
+def _pin(finder: CandidateFinder, name: str, version: Versions) -> Pin:
+    candidates = finder.candidates(name)
     assert candidates is not None
     record, read_from = candidates.chosen(version)
     files = candidates.installable(version.bit_length() - 1)
-    if provider.finder.request.all_files:
+    if finder.request.all_files:
         files += candidates.files_for_others(version.bit_length() - 1)
-    direct = provider.finder.direct_references.get(name)
-    source = provider.finder.gathered.indexes.get(name)
+    direct = finder.direct_references.get(name)
+    source = finder.gathered.indexes.get(name)
     written = (source.written or source.index) if source else ""
     return Pin(
         name,
@@ -158,10 +148,7 @@ def _pin(
         files,
         record,
         read_from,
-        tuple(sorted(set(graph.extras.get(name, ())) & set(record.extras))),
-        tuple(sorted(graph.requires.get(name, set()) - {name})),
         url="" if direct is None else direct.url,
         written=written if direct is None else direct.written,
         editable=direct is not None and direct.editable,
-        wanted_by=tuple(sorted(graph.required_by.get(name, ()))),
     )

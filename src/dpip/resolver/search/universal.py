@@ -26,8 +26,8 @@ Splits depend only on the requirements and their order, so that a second run mak
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import lru_cache, reduce
-from typing import TYPE_CHECKING, NamedTuple
+from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from packaging.version import Version
@@ -205,23 +205,14 @@ def requested_environments(request: ResolveRequest) -> EnvironmentSet:
     return EnvironmentSet(UniversalTarget(marker, request.target, required), marker)
 
 
-def _split_by_urls(environments: EnvironmentSet, request: ResolveRequest) -> list[EnvironmentSet]:
+def _split_by_urls(environments: Marker, request: ResolveRequest) -> list[Marker]:
     """Split by the markers of direct references: elsewhere the project comes from the index."""
-    parts = [environments.marker]
+    parts = [environments]
     for given in (*request.requirements, *request.constraints, *request.overrides):
         if given.requirement.url and given.requirement.marker:
             meaning = algebra.from_text(given.requirement.marker)
             parts = _cut_all(parts, meaning)
-    return [EnvironmentSet(environments.target, part) for part in parts]
-
-
-class _SolvedPart(NamedTuple):
-    """The solution for one part of the environments."""
-
-    environments: EnvironmentSet
-    pins: Sequence[Pin]
-    needed: dict[tuple[str, str], Marker]
-    """Where in this part each pin is needed, by name and version."""
+    return parts
 
 
 class UniversalSearch:
@@ -230,17 +221,16 @@ class UniversalSearch:
     def __init__(self, request: ResolveRequest, facts: Facts) -> None:
         self.request, self.facts = request, facts
         self.environments = requested_environments(request)
-        everywhere = self.environments
         # uv's setting `environments` limits what is solved. `self.environments` stays whole,
         # because markers are written relative to it: a lock for Linux alone must say so at each
         # pin.
-        limits = [and_(everywhere.marker, algebra.from_text(each)) for each in request.environments]
-        if limits:
-            marker = reduce(or_, limits)
-            everywhere = EnvironmentSet(everywhere.target, marker)
-        self.waiting = _split_by_urls(everywhere, request)
+        limit = algebra.any_of(map(algebra.from_text, request.environments or [""]))
+        parts = _split_by_urls(and_(self.environments.marker, limit), request)
+        self.waiting = [EnvironmentSet(self.environments.target, part) for part in parts]
         """The parts that are left. The first is being solved."""
-        self.solved: list[_SolvedPart] = []
+        self.solved: list[Marker] = []
+        self.pins: dict[tuple[str, str, str], tuple[Pin, Marker]] = {}
+        """Those of the solved parts, each with the environments that need it."""
         self.warnings: set[str] = set()
         self._search: EnvironmentSearch | None = None
 
@@ -251,8 +241,7 @@ class UniversalSearch:
             try:
                 # A search is kept while it waits for facts, and goes on where it stopped.
                 if self._search is None:
-                    request = replace(self.request, preferences=self._preferences())
-                    self._search = EnvironmentSearch(request, environments, self.facts)
+                    self._search = EnvironmentSearch(self.request, environments, self.facts)
                 outcome = self._search.run()
             except Forked as fork:
                 # What the solver has learned may not hold in a part, where fewer requirements
@@ -267,19 +256,22 @@ class UniversalSearch:
             self._finish_part(environments, self._search, outcome)
         return self._merge()
 
-    def _preferences(self) -> dict[str, tuple[str, ...]]:
-        """Return the versions to try first, so that parts differ only where they must."""
-        found: dict[str, tuple[str, ...]] = dict(self.request.preferences)
-        for part in self.solved:
-            for pin in part.pins:
-                found[pin.name] = (*found.get(pin.name, ()), pin.version)
-        return found
-
     def _finish_part(
         self, environments: EnvironmentSet, search: EnvironmentSearch, outcome: Solution
     ) -> None:
         needed = pin_markers(search, environments)
-        self.solved.append(_SolvedPart(environments, outcome.pins, needed))
+        preferences = dict(self.request.preferences)
+        for pin in outcome.pins:
+            # Later parts try these versions first, so that parts differ only where they must.
+            preferences[pin.name] = (*preferences.get(pin.name, ()), pin.version)
+            # The search looks at each marker alone. If `a` is needed on Windows only, and requires
+            # `b` on Linux only, it has pinned a `b` that nobody needs.
+            if algebra.is_possible(needed[pin.name]):
+                # The same version from another URL or index is another package.
+                key = pin.name, pin.version, pin.url or pin.file.index
+                self.pins[key] = _merge_pin(self.pins.get(key), pin, needed[pin.name])
+        self.request = replace(self.request, preferences=preferences)
+        self.solved.append(environments.marker)
         self.warnings.update(outcome.warnings)
         del self.waiting[0]
         self._search = None
@@ -291,21 +283,12 @@ class UniversalSearch:
 
     def _merge(self) -> Solution:
         """Return one solution from those of the parts. A pin that several have appears once."""
-        found: dict[tuple[str, str, str], tuple[Pin, Marker]] = {}
-        for part in self.solved:
-            for pin in part.pins:
-                where = part.needed.get((pin.name, pin.version), FALSE)
-                if not algebra.is_possible(where):
-                    # The search looks at each marker alone. If `a` is needed on Windows only, and
-                    # requires `b` on Linux only, it has pinned a `b` that nobody needs.
-                    continue
-                # The same version from another URL or index is another package.
-                key = pin.name, pin.version, pin.url or pin.file.index
-                found[key] = _merge_pin(found.get(key), pin, where)
         everywhere = self.environments.marker
-        ordered = sorted(found.values(), key=lambda each: (each[0].name, Version(each[0].version)))
+        ordered = sorted(
+            self.pins.values(), key=lambda each: (each[0].name, Version(each[0].version))
+        )
         # A part that is the whole has the empty marker: then nothing was split.
-        texts = [algebra.text(part.environments.marker, everywhere) for part in self.solved]
+        texts = [algebra.text(part, everywhere) for part in self.solved]
         return Solution(
             tuple(replace(pin, marker=algebra.text(where, everywhere)) for pin, where in ordered),
             tuple(sorted(self.warnings)),
@@ -329,10 +312,8 @@ def _merge_pin(before: tuple[Pin, Marker] | None, pin: Pin, where: Marker) -> tu
     return joined, or_(elsewhere, where)
 
 
-def pin_markers(
-    search: EnvironmentSearch, environments: EnvironmentSet
-) -> dict[tuple[str, str], Marker]:
-    """Return the marker under which each pin of a solution is needed.
+def pin_markers(search: EnvironmentSearch, environments: EnvironmentSet) -> dict[str, Marker]:
+    """Return the marker under which each pin of a solution is needed, by name.
 
     A package is needed where a needed package requires it: follow the requirements from the
     root until no marker grows. That ends even if requirements form a cycle, because markers only
@@ -350,11 +331,6 @@ def pin_markers(
             if wider is not needed[edge]:
                 needed[edge] = wider
                 queue.append(edge)
-    found = {}
-    for package, where in needed.items():
-        key = provider.keys[package]
-        # An extra has no pin. It links to its project, which therefore has its marker too.
-        if package != ROOT and not key.extra:
-            version = provider.universe_of(package).text(decided[package].bit_length() - 1)
-            found[key.name, version] = where
-    return found
+    # An extra has no pin. It links to its project, which therefore has its marker too.
+    keys = provider.keys
+    return {keys[each].name: where for each, where in needed.items() if not keys[each].extra}
