@@ -17,7 +17,7 @@ from dpip.resolver.fetch.cache import ResolveCache
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import core_metadata
 from dpip.resolver.metadata.records import parse_requirement
-from dpip.resolver.metadata.sdist import UnbuiltSdistReader
+from dpip.resolver.metadata.sdist import released_metadata
 from dpip.resolver.resolve import Resolver
 from dpip.resolver.search.facts import Dependencies, DirectReference, UnavailableFact
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
@@ -288,7 +288,7 @@ def test_dependencies_without_a_build_are_those_of_the_release(tmp_path: Path) -
     }
     path = tmp_path / "old-1.0.tar.gz"
     path.write_bytes(_tar_bytes(members))
-    found = core_metadata.parse(UnbuiltSdistReader().metadata(path, path.name), path.name)
+    found = core_metadata.parse(released_metadata(path, path.name), path.name)
     assert found.requires_dist == (
         "six>=1",
         "futures ; (python_version < '3')",

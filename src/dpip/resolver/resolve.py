@@ -158,7 +158,7 @@ class Resolver:
         target.mkdir(parents=True, exist_ok=True)
         with self.processes.temporary_directory("dpip-sdist-", target) as directory:
             tree = unpack(path, directory / "tree", filename)
-            wheel = sdists.wheel(tree, directory / "out", filename)
+            wheel = sdists.build(tree, filename).wheel(directory / "out")
             return wheel.replace(target / wheel.name)
 
     def close(self) -> None:
@@ -218,16 +218,12 @@ class DependencyReaders:
     @cached_property
     def sdists(self) -> SdistReader:
         """Reads and builds source archives."""
-        from dpip.resolver.metadata.isolated_build import IsolatedBuilder  # noqa: PLC0415
-        from dpip.resolver.metadata.sdist import SdistReader, UnbuiltSdistReader  # noqa: PLC0415
+        from dpip.resolver.metadata.sdist import SdistReader  # noqa: PLC0415 - rarely needed
 
-        config = self._resolver.config
-        if not config.may_build:
-            return UnbuiltSdistReader()
-        return SdistReader(IsolatedBuilder(self.provide, self._resolver.processes, config.builds))
+        return SdistReader(self._resolver.config, self._resolver.processes, self.provide)
 
     def provide(
-        self, requires: Sequence[str], where: str, sources: Sequence[PackageSource] = ()
+        self, requires: Sequence[str], where: str, sources: Sequence[PackageSource]
     ) -> list[Path]:
         """Return the wheels to install for the build of `where`. Raises BuildFailed."""
         name = _project_of(where)

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.find_links import is_file_of
-from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.metadata import records
 from dpip.resolver.metadata.direct_url import archive_at
 from dpip.resolver.metadata.local_archives import wheel_metadata
-from dpip.resolver.metadata.sdist import UnbuiltSdistReader, static_metadata
+from dpip.resolver.metadata.sdist import released_metadata, static_metadata
 from dpip.resolver.names import version
 from dpip.resolver.search.candidates import Candidates
 from dpip.resolver.search.facts import ProjectPage, Requirement
@@ -126,9 +126,9 @@ def metadata_without_build(path: Path, file: CandidateFile) -> bytes:
     """
     if file.kind == "wheel":
         return wheel_metadata(path, file.filename)
-    return UnbuiltSdistReader().metadata(path, file.filename)
+    return released_metadata(path, file.filename)
 
 
 def dependencies_in(metadata: bytes, file: CandidateFile) -> Dependencies:
     """Return the dependencies in the METADATA of a file. Raises BadMetadata."""
-    return records.from_metadata(core_metadata.parse(metadata, file.filename), file.filename)
+    return records.from_text(metadata, file.filename)

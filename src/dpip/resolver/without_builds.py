@@ -27,7 +27,7 @@ from dpip.resolver.formats.read_locks import LockedPackage
 from dpip.resolver.formats.read_locks import read as read_lock
 from dpip.resolver.locations import file_url, is_web_url, without_password
 from dpip.resolver.markers import algebra
-from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.metadata import records
 from dpip.resolver.metadata.isolated_build import BuildSystem
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.resolver.names import file_version, wheel_name
@@ -245,9 +245,7 @@ class _LocalPackages:
         return file_url(wheel)
 
     def _add_wheel(self, path: Path, given: UserRequirement) -> None:
-        found = records.from_metadata(
-            core_metadata.parse(wheel_metadata(path, path.name), path.name), path.name
-        )
+        found = records.from_text(wheel_metadata(path, path.name), path.name)
         self.inputs.excluded.append(found.name)
         for each in found.requires:
             meanings = {

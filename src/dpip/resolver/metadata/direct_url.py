@@ -21,7 +21,8 @@ from dpip.base.system.programs import as_in_shell
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
 from dpip.resolver.fetch.downloads import check_hashes
 from dpip.resolver.locations import fragment, same_place, split_revision, without_password
-from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.metadata import records
+from dpip.resolver.metadata.sdist import unpack
 from dpip.resolver.project.files import ProjectFiles
 from dpip.resolver.project.sources import located, sources_of_project
 from dpip.resolver.project.workspace import ProjectFolder
@@ -111,11 +112,6 @@ class DirectUrlReader:
     def _from_sdist(
         self, url: str, file: CandidateFile, path: Path, subdirectory: str | None
     ) -> DirectReference:
-        from dpip.resolver.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
-
-        cached = self._metadata.cached(file) if subdirectory is None else None
-        if cached is not None:
-            return DirectReference(url, file, cached)
         with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
             tree = unpack(path, Path(directory), file.filename)
             found = self._of_tree(tree / (subdirectory or ""), file.filename)
@@ -141,7 +137,7 @@ class DirectUrlReader:
         self, tree: Path, where: str, sources: Sequence[PackageSource] = ()
     ) -> Dependencies:
         text = self._sources.tree_metadata(tree, where, sources)
-        return records.from_metadata(core_metadata.parse(text, where), where)
+        return records.from_text(text, where)
 
     def _of_project(
         self, url: str, file: CandidateFile, project: ProjectFolder, where: str
@@ -201,8 +197,8 @@ class DirectUrlReader:
             else:
                 path = local_path(url.partition("#")[0]) / fragment(url).get("subdirectory", "")
                 project = ProjectFolder(path, ProjectFiles())
-            sources = self._named_sources(project)
-            return self._sources.wheel(project.folder, target, without_credentials(url), sources)
+            sources, where = self._named_sources(project), without_credentials(url)
+            return self._sources.build(project.folder, where, sources).wheel(target)
 
 
 def archive_at(url: str) -> CandidateFile:

@@ -20,20 +20,20 @@ import tempfile
 import threading
 import weakref
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 from dpip.base.timeouts import Timeouts
 from dpip.resolver.bootstrap import wheel_install
-from dpip.resolver.config import BuildOptions
 from dpip.resolver.errors import BadMetadata, BuildFailed
 from dpip.resolver.metadata.local_archives import wheel_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from dpip.resolver.search.facts import PackageSource
+    from dpip.resolver.config import BuildOptions
+
 
 FALLBACK_REQUIRES = ("setuptools>=40.8.0",)
 FALLBACK_BACKEND = "setuptools.build_meta:__legacy__"
@@ -76,98 +76,68 @@ class BuildSystem:
     requires: tuple[str, ...] = FALLBACK_REQUIRES
     backend: str = FALLBACK_BACKEND
     backend_path: tuple[str, ...] = ()
-    sources: Sequence[PackageSource] = ()
-    """Where the project says that packages come from."""
 
     @classmethod
-    def of(
-        cls, pyproject: dict[str, Any], where: str, sources: Sequence[PackageSource] = ()
-    ) -> BuildSystem:
+    def of(cls, pyproject: dict[str, Any], where: str) -> BuildSystem:
         """Read the table from a parsed pyproject.toml. Raises BadMetadata."""
         table = pyproject.get("build-system")
         if table is None:
-            return cls(sources=sources)
+            return cls()
         requires = table.get("requires") if isinstance(table, dict) else None
         if not isinstance(requires, list) or not all(isinstance(r, str) for r in requires):
             raise BadMetadata(f"{where}: [build-system] needs a list `requires`")
         backend = table.get("build-backend", FALLBACK_BACKEND)
-        return cls(tuple(requires), str(backend), tuple(table.get("backend-path", ())), sources)
-
-
-class IsolatedBuilder:
-    """Installs build requirements and runs build hooks. Thread-safe.
-
-    `provide` is called with requirement strings, the name of the project to build and its sources,
-    and returns the paths of the wheels to install.
-    """
-
-    def __init__(
-        self,
-        provide: Callable[[Sequence[str], str, Sequence[PackageSource]], Sequence[Path]],
-        processes: BuildProcesses,
-        options: BuildOptions | None,
-    ) -> None:
-        self._options = options or BuildOptions()
-        self.processes = processes
-        self._provide = provide
-
-    def metadata(self, source: Path, system: BuildSystem, where: str) -> bytes:
-        """Return the METADATA of the wheel that `source` builds to."""
-        settings = self._options.settings or None
-        with self.processes.temporary_directory("dpip-build-") as temporary:
-            out = temporary / "out"
-            out.mkdir()
-            build = self._prepared(source, system, temporary, where)
-            prepared = build.call("prepare_metadata_for_build_wheel", str(out), settings)
-            if "missing" not in prepared:
-                return _text(out / str(prepared["value"]) / "METADATA", where)
-            wheel = str(build.call("build_wheel", str(out), settings, None).get("value"))
-            try:
-                return wheel_metadata(out / wheel, wheel)
-            except BadMetadata as error:
-                raise BuildFailed(f"{where}: {error.message}") from None
-
-    def wheel(self, source: Path, system: BuildSystem, target: Path, where: str) -> Path:
-        """Build a wheel from `source` into `target` and return its path."""
-        target.mkdir(parents=True, exist_ok=True)
-        settings = self._options.settings or None
-        with self.processes.temporary_directory("dpip-build-") as temporary:
-            build = self._prepared(source, system, temporary, where)
-            return target / str(build.call("build_wheel", str(target), settings, None).get("value"))
-
-    def _prepared(self, source: Path, system: BuildSystem, directory: Path, where: str) -> _Build:
-        python = self._options.python
-        command = (python,) if python else (sys.executable, "-I", "-S")
-        wheels = () if python else self._wheels(system.requires, system, where)
-        tree = self.processes.environment(wheels, where)
-        build = _Build(command, source, system, tree, directory, where, self.processes)
-        if python:
-            return build
-        more = build.call("get_requires_for_build_wheel", self._options.settings or None)
-        wheels += self._wheels([str(each) for each in more.get("value") or []], system, where)
-        return replace(build, tree=self.processes.environment(wheels, where))
-
-    def _wheels(self, requires: Sequence[str], system: BuildSystem, where: str) -> tuple[Path, ...]:
-        return tuple(self._provide(requires, where, system.sources)) if requires else ()
+        return cls(tuple(requires), str(backend), tuple(table.get("backend-path", ())))
 
 
 @dataclass(frozen=True, slots=True)
-class _Build:
-    """A source tree, with its build environment in `tree`."""
+class IsolatedBuild:
+    """Builds one source tree, which `where` names in errors. Its methods raise BuildFailed."""
 
-    command: tuple[str, ...]
-    """Starts Python."""
     source: Path
-    system: BuildSystem
-    tree: Path
-    scratch: Path
     where: str
+    system: BuildSystem
+    options: BuildOptions
     processes: BuildProcesses
+    provide: Callable[[Sequence[str]], Sequence[Path]]
+    """Returns the paths of the wheels to install for some requirements."""
 
-    def call(self, hook: str, *arguments: Any) -> dict[str, Any]:
+    def metadata(self) -> bytes:
+        """Return the METADATA of the wheel that the tree builds to."""
+        settings = self.options.settings or None
+        with self.processes.temporary_directory("dpip-build-") as out:
+            tree = self._environment()
+            prepared = self._call(tree, "prepare_metadata_for_build_wheel", str(out), settings)
+            if "missing" not in prepared:
+                return _text(out / str(prepared["value"]) / "METADATA", self.where)
+            wheel = str(self._call(tree, "build_wheel", str(out), settings, None).get("value"))
+            try:
+                return wheel_metadata(out / wheel, wheel)
+            except BadMetadata as error:
+                raise BuildFailed(f"{self.where}: {error.message}") from None
+
+    def wheel(self, target: Path) -> Path:
+        """Build a wheel into `target` and return its path."""
+        target.mkdir(parents=True, exist_ok=True)
+        settings = self.options.settings or None
+        built = self._call(self._environment(), "build_wheel", str(target), settings, None)
+        return target / str(built.get("value"))
+
+    def _environment(self) -> Path:
+        """Return a directory with the build requirements. Without isolation it is empty."""
+        if self.options.python:
+            return self.processes.environment((), self.where)
+        wheels = self.provide(self.system.requires) if self.system.requires else ()
+        tree = self.processes.environment(wheels, self.where)
+        answer = self._call(tree, "get_requires_for_build_wheel", self.options.settings or None)
+        if more := [str(each) for each in answer.get("value") or []]:
+            return self.processes.environment([*wheels, *self.provide(more)], self.where)
+        return tree
+
+    def _call(self, tree: Path, hook: str, *arguments: Any) -> dict[str, Any]:
         """Run a hook. Return {"value": …}, or {"missing": True} if the backend does not have it."""
-        site, result = str(self.tree / wheel_install.SITE), self.scratch / "result.json"
-        result.unlink(missing_ok=True)
+        site, python = str(tree / wheel_install.SITE), self.options.python
+        command = [python] if python else [sys.executable, "-I", "-S"]
         task = {
             "source": str(self.source),
             "site": site,
@@ -175,15 +145,16 @@ class _Build:
             "backend_path": self.system.backend_path,
             "hook": hook,
             "arguments": arguments,
-            "result": str(result),
             "parent": os.getpid(),
         }
-        path = [str(self.tree / "bin"), os.environ.get("PATH", "")]
+        path = [str(tree / "bin"), os.environ.get("PATH", "")]
+        scratch = self.processes.temporary_directory("dpip-build-")
         # The output goes to a file, because it may be large.
-        with _BUILD_SLOTS, tempfile.TemporaryFile() as output:
+        with _BUILD_SLOTS, scratch as folder, tempfile.TemporaryFile() as output:
+            result = folder / "result.json"
             code = self.processes.run(
-                [*self.command, "-c", _HOOKS],
-                json.dumps(task).encode(),
+                [*command, "-c", _HOOKS],
+                json.dumps({**task, "result": str(result)}).encode(),
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 # PYTHONPATH is for programs that the backend starts; the backend itself ignores it.
@@ -194,12 +165,9 @@ class _Build:
                     "PATH": os.pathsep.join(path),
                 },
             )
-            return _result(result) if result.exists() else _failed(self.where, code, output)
-
-
-def _result(path: Path) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(path.read_text("utf-8"))
-    return found
+            if not result.exists():
+                _failed(self.where, code, output)
+            return dict(json.loads(result.read_text("utf-8")))
 
 
 def _failed(where: str, code: int, output: IO[bytes]) -> NoReturn:

@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats.requirement import InvalidRequirement, parse
+from dpip.resolver.metadata import core_metadata
 from dpip.resolver.names import normalize, version
 from dpip.resolver.old_specifiers import repair
 from dpip.resolver.search.facts import Dependencies, Requirement
 
-if TYPE_CHECKING:
-    from dpip.resolver.metadata.core_metadata import CoreMetadata
+
+def from_text(metadata: bytes, where: str) -> Dependencies:
+    """Return the dependencies in a METADATA file. Raises BadMetadata."""
+    return from_metadata(core_metadata.parse(metadata, where), where)
 
 
-def from_metadata(found: CoreMetadata, where: str) -> Dependencies:
+def from_metadata(found: core_metadata.CoreMetadata, where: str) -> Dependencies:
     """Parse the requirements in core metadata. Raises BadMetadata that names an invalid one."""
     try:
         release = str(version(found.version))

@@ -21,16 +21,17 @@ from msgspec.structs import replace
 
 from dpip.base.unpack import unpack_tar
 from dpip.ipfs.errors import InvalidArchive
+from dpip.resolver.config import BuildOptions, IndexConfig
 from dpip.resolver.errors import BadMetadata, BuildFailed, CannotWrite
 from dpip.resolver.metadata import core_metadata
 from dpip.resolver.metadata.core_metadata import CoreMetadata
-from dpip.resolver.metadata.isolated_build import BuildSystem
+from dpip.resolver.metadata.isolated_build import BuildSystem, IsolatedBuild
 from dpip.simple.archive_metadata import is_zip, read_source
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
-    from dpip.resolver.metadata.isolated_build import IsolatedBuilder
+    from dpip.resolver.metadata.isolated_build import BuildProcesses
     from dpip.resolver.search.facts import PackageSource
 
 STATIC_FIELDS = frozenset({"dependencies", "optional-dependencies", "requires-python"})
@@ -48,77 +49,71 @@ LOCAL_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES,
 """System errors that are not caused by the archive."""
 TREE_FILES = ("PKG-INFO", "pyproject.toml", "setup.py")
 """Files of a source tree that contain static metadata or the build system."""
-
-
-class SdistReader:
-    """Reads metadata of source archives, and builds them in `isolation` if needed."""
-
-    def __init__(self, isolation: IsolatedBuilder) -> None:
-        self._isolation = isolation
-
-    def metadata(self, path: Path, filename: str) -> bytes:
-        """Return the METADATA of a source archive."""
-        static = static_metadata(path, filename)
-        if static is not None:
-            return static
-        with self._isolation.processes.temporary_directory("dpip-sdist-") as directory:
-            return self.tree_metadata(unpack(path, directory, filename), filename)
-
-    def tree_metadata(
-        self, tree: Path, where: str, sources: Sequence[PackageSource] = (), /
-    ) -> bytes:
-        """Return the METADATA of an unpacked source tree. `sources` are for build requirements."""
-        files = read_tree(tree)
-        static = _static(files, where)
-        if static is not None:
-            return static
-        system = BuildSystem.of(_pyproject(files, where), where, sources)
-        return self._isolation.metadata(tree, system, where)
-
-    def wheel(
-        self, tree: Path, target: Path, where: str, sources: Sequence[PackageSource] = ()
-    ) -> Path:
-        """Build the wheel of a source tree into `target`."""
-        system = BuildSystem.of(_pyproject(read_tree(tree), where), where, sources)
-        return self._isolation.wheel(tree, system, target, where)
-
-
 REQUIRES = "*.egg-info/requires.txt"
 
 
-class UnbuiltSdistReader(SdistReader):
-    """Reads metadata of source archives without running their code.
+class SdistReader:
+    """Reads metadata of source archives and trees, and builds them if needed. Thread-safe.
+
+    `provide` is called with requirement strings, the name of the project to build and its sources,
+    and returns the paths of the wheels to install.
+    """
+
+    def __init__(
+        self,
+        config: IndexConfig,
+        processes: BuildProcesses,
+        provide: Callable[[Sequence[str], str, Sequence[PackageSource]], Sequence[Path]],
+    ) -> None:
+        self._config = config
+        self._processes = processes
+        self._provide = provide
+
+    def metadata(self, path: Path, filename: str) -> bytes:
+        """Return the METADATA of a source archive."""
+        if not self._config.may_build:
+            return released_metadata(path, filename)
+        static = static_metadata(path, filename)
+        if static is not None:
+            return static
+        with self._processes.temporary_directory("dpip-sdist-") as directory:
+            return self.tree_metadata(unpack(path, directory, filename), filename)
+
+    def tree_metadata(self, tree: Path, where: str, sources: Sequence[PackageSource] = ()) -> bytes:
+        """Return the METADATA of an unpacked source tree. `sources` are for build requirements."""
+        return _static(read_tree(tree), where) or self.build(tree, where, sources).metadata()
+
+    def build(self, tree: Path, where: str, sources: Sequence[PackageSource] = ()) -> IsolatedBuild:
+        """Return the build of a source tree. Raises BuildFailed if no code may run."""
+        if not self._config.may_build:
+            raise BuildFailed(f"{where}: its dependencies are known only after a build")
+
+        def provide(requires: Sequence[str]) -> Sequence[Path]:
+            return self._provide(requires, where, sources)
+
+        system = BuildSystem.of(_pyproject(read_tree(tree), where), where)
+        options = self._config.builds or BuildOptions()
+        return IsolatedBuild(tree, where, system, options, self._processes, provide)
+
+
+def released_metadata(path: Path, filename: str) -> bytes:
+    """Return the METADATA of a source archive without running its code. Raises BadMetadata.
 
     If it is not static, the dependencies are those that setuptools wrote into the archive when it
     was released. A build may find others.
     """
-
-    def __init__(self) -> None:
-        """Override a constructor that needs a builder."""
-
-    def metadata(self, path: Path, filename: str) -> bytes:
-        """Return the METADATA of a source archive. Raises BadMetadata."""
-        static = static_metadata(path, filename)
-        if static is not None:
-            return static
-        with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
-            tree = unpack(path, Path(directory), filename)
-            found = core_metadata.parse(read_tree(tree).get("PKG-INFO", b""), filename)
-            lines = list(found.requires_dist)
-            for listed in (*tree.glob(REQUIRES), *tree.glob(f"*/{REQUIRES}")):
-                with listed.open("rb") as file:
-                    text = file.read(core_metadata.MAX_SIZE).decode("utf-8", "replace")
-                lines += _released_requires(text)
-        return core_metadata.render(replace(found, requires_dist=tuple(lines)))
-
-    def tree_metadata(
-        self, tree: Path, where: str, _sources: Sequence[PackageSource] = (), /
-    ) -> bytes:
-        """Return the METADATA of an unpacked source tree. Raises BuildFailed if it is dynamic."""
-        static = _static(read_tree(tree), where)
-        if static is None:
-            raise BuildFailed(f"{where}: its dependencies are known only after a build")
+    static = static_metadata(path, filename)
+    if static is not None:
         return static
+    with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
+        tree = unpack(path, Path(directory), filename)
+        found = core_metadata.parse(read_tree(tree).get("PKG-INFO", b""), filename)
+        lines = list(found.requires_dist)
+        for listed in (*tree.glob(REQUIRES), *tree.glob(f"*/{REQUIRES}")):
+            with listed.open("rb") as file:
+                text = file.read(core_metadata.MAX_SIZE).decode("utf-8", "replace")
+            lines += _released_requires(text)
+    return core_metadata.render(replace(found, requires_dist=tuple(lines)))
 
 
 def _released_requires(text: str) -> Iterator[str]:
