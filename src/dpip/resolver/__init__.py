@@ -61,27 +61,13 @@ __all__ = [
     "UserRequirement",
 ]
 
-_MODULES = {
-    "BuildOptions": "config",
-    "Explanation": "search.report",
-    "Impossible": "search.result",
-    "IndexConfig": "config",
-    "Pin": "search.result",
-    "ProxyKind": "config",
-    "ResolveCache": "fetch.cache",
-    "ResolveRequest": "search.request",
-    "Resolver": "resolve",
-    "Solution": "search.result",
-    "UserRequirement": "search.request",
-}
+_MODULES = ("config", "search.request", "search.result", "fetch.cache", "resolve", "search.report")
 
 
 def __getattr__(name: str) -> object:
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from importlib import import_module  # noqa: PLC0415 - slow
+    from dpip.base.lazy_names import find_name  # noqa: PLC0415 - commands do without it
 
-    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+    return find_name(__name__, _MODULES, name)
 
 
 def __dir__() -> list[str]:

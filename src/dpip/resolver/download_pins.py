@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.threads import in_parallel
 from dpip.resolver.errors import BadMetadata, CannotWrite, MetadataDiffers
 from dpip.resolver.fetch.downloads import MAX_TRANSFERS
-from dpip.resolver.metadata import local_archives, sources
+from dpip.resolver.metadata import local_archives, records, sources
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -41,13 +41,30 @@ def download(
     except OSError as error:
         raise CannotWrite.because(error, directory) from None
     chosen = [pin for pin in pins if pin.has_file]
-    meter = _Meter(sum(pin.file.size or 0 for pin in chosen), progress)
-    return in_parallel(
-        [partial(_download_pin, pin, directory, downloads, meter) for pin in chosen], MAX_TRANSFERS
-    )
+    total, done, lock = sum(pin.file.size or 0 for pin in chosen), 0, threading.Lock()
+
+    def count(name: str, amount: int) -> None:
+        nonlocal done
+        with lock:
+            done += amount
+            progress(max(total, done), done, name)
+
+    def download_pin(pin: Pin) -> Path:
+        target = directory / pin.file.filename
+        try:
+            downloads.copy_to(pin.file, target, partial(count, pin.name))
+            _verify(pin, target)
+        except OSError as error:
+            raise CannotWrite.because(error, target) from None
+        except (MetadataDiffers, BadMetadata):
+            target.unlink()
+            raise
+        return target
+
+    return in_parallel([partial(download_pin, pin) for pin in chosen], MAX_TRANSFERS)
 
 
-def verify(pin: Pin, path: Path) -> None:
+def _verify(pin: Pin, path: Path) -> None:
     """Compare a downloaded file with the metadata that was used to resolve.
 
     Raises MetadataDiffers, or BadMetadata for a zip archive that different programs would read
@@ -59,39 +76,10 @@ def verify(pin: Pin, path: Path) -> None:
     text = local_archives.wheel_metadata(path, pin.file.filename)
     if pin.read_from.kind != "wheel":
         return
-    found = sources.parse_checked(text, pin.file)
+    found = records.from_metadata(sources.identified(text, pin.file), pin.file.filename)
     if pin.read_from.url == pin.file.url and found != pin.record:
         was, now = set(map(str, pin.record.requires)), set(map(str, found.requires))
         change = ", ".join(sorted(now ^ was)) or "its fields"
         raise MetadataDiffers(
             f"{pin.file.filename} has other metadata than the index served: {change} differ"
         )
-
-
-def _download_pin(pin: Pin, directory: Path, downloads: Downloads, meter: _Meter) -> Path:
-    target = directory / pin.file.filename
-    try:
-        downloads.copy_to(pin.file, target, partial(meter.add, pin.name))
-    except OSError as error:
-        raise CannotWrite.because(error, target) from None
-    try:
-        verify(pin, target)
-    except (MetadataDiffers, BadMetadata):
-        target.unlink()
-        raise
-    return target
-
-
-class _Meter:
-    """Sums the bytes downloaded by several threads."""
-
-    def __init__(self, total: int, progress: Callable[[int, int, str], Any]) -> None:
-        self._total = total
-        self._done = 0
-        self._progress = progress
-        self._lock = threading.Lock()
-
-    def add(self, name: str, amount: int) -> None:
-        with self._lock:
-            self._done += amount
-            self._progress(max(self._total, self._done), self._done, name)

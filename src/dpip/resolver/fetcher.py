@@ -22,7 +22,7 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import DpipError
 from dpip.base.threads import WorkerPool
@@ -46,6 +46,8 @@ if TYPE_CHECKING:
         UnavailableFact,
     )
 
+
+Fact = TypeVar("Fact")
 
 MAX_CONCURRENT = 50
 """Limit of concurrent requests."""
@@ -85,25 +87,16 @@ class FactFetcher:
 
     def project(self, name: str) -> ProjectPage | UnavailableFact | None:
         """Return the page of a normalized project name, if it was fetched or is cached."""
-        found: ProjectPage | UnavailableFact | None = self._lookup(
-            ("page", name), lambda: self._pages.cached(name)
-        )
-        return found
+        return self._lookup(("page", name), lambda: self._pages.cached(name))
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
         """Return the dependencies of a listed file, if they were fetched or are cached."""
-        found: Dependencies | UnavailableFact | None = self._lookup(
-            ("file", file.url), lambda: self._metadata.cached(file)
-        )
-        return found
+        return self._lookup(("file", file.url), lambda: self._metadata.cached(file))
 
     def direct(self, url: str) -> DirectReference | UnavailableFact | None:
         """Return the package that a direct reference points to, if it was read."""
         # No cache is asked: what is in a folder or at a URL can change at any time.
-        found: DirectReference | UnavailableFact | None = self._lookup(
-            ("direct", url), lambda: None
-        )
-        return found
+        return self._facts.get(("direct", url))
 
     def prefetch(self, names: Iterable[str]) -> None:
         """Start to fetch pages that will be needed."""
@@ -152,9 +145,9 @@ class FactFetcher:
     def _fetch_direct(self, url: str) -> Hashable:
         return self._start(("direct", url), partial(self._direct_urls().read, url))
 
-    def _lookup(self, key: Hashable, load: Callable[[], Any]) -> Any:
+    def _lookup(self, key: Hashable, load: Callable[[], Fact]) -> Fact | None:
         """Return a fact from memory, else from the cache through `load`, else None."""
-        found = self._facts.get(key)
+        found: Fact | None = self._facts.get(key)
         if found is None and key not in self._checked_cache:
             # The cache is read once: facts that arrive later are added to `_facts`.
             self._checked_cache.add(key)

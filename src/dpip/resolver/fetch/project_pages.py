@@ -62,7 +62,7 @@ class ProjectPages:
         self._now = now
         self._find_links = FindLinks(config.find_links, transport)
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
-        self._read: dict[str, ProjectPage | UnavailableFact] = {}
+        self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         """Each build has a resolve of its own, which must not request these again."""
         self._lock = threading.Lock()
         self.fresh_until = inf
@@ -70,8 +70,8 @@ class ProjectPages:
 
     def cached(self, key: str) -> ProjectPage | UnavailableFact | None:
         """Return a project if all pages that it depends on are fresh in the cache, else None."""
-        if key in self._read or self._config.refresh or self._config.proxy is not ProxyKind.PLAIN:
-            return self._read.get(key)
+        if key in self._kept or self._config.refresh or self._config.proxy is not ProxyKind.PLAIN:
+            return self._kept.get(key)
         name, source = split_page_key(key)
         for index in self._indexes_for(name, source):
             cached = self._cache.page(without_credentials(page_url(index, name)))
@@ -88,7 +88,7 @@ class ProjectPages:
         Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
         the next index then, because an outage must not change the result.
         """
-        return self._read.setdefault(key, self._first_page(*split_page_key(key)))
+        return self._kept.setdefault(key, self._first_page(*split_page_key(key)))
 
     def _first_page(self, name: str, source: str) -> ProjectPage | UnavailableFact:
         for index in self._indexes_for(name, source):

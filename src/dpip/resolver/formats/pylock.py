@@ -104,15 +104,9 @@ def _inline(fields: Mapping[str, object]) -> str:
 
 
 def _value(value: object) -> str:
-    """Return a value as TOML. JSON strings are valid TOML strings, including escapes."""
+    """Return a value as TOML. Strings, numbers, booleans and their lists are as in JSON."""
     if isinstance(value, dict):
         return _inline(value)
-    if isinstance(value, list):
-        return "[" + ", ".join(_value(each) for each in value) + "]"
     if isinstance(value, datetime):
         return value.isoformat().replace("+00:00", "Z")
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    if isinstance(value, int):
-        return str(value)
-    return json.dumps(str(value), ensure_ascii=False).replace("\x7f", "\\u007f")
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -7,14 +7,19 @@ library's email parser is not used, because it is slow.
 
 from __future__ import annotations
 
+import re
+from collections import defaultdict
+
 import msgspec
 from packaging.version import InvalidVersion, Version
 
 from dpip.resolver.errors import BadMetadata
 from dpip.simple.names import normalize
 
-MULTIPLE = frozenset({"requires-dist", "provides-extra", "dynamic"})
-SINGLE = frozenset({"metadata-version", "name", "version", "requires-python"})
+_FIELD = re.compile(
+    r"(?aim)^(metadata-version|name|version|requires-python|requires-dist|provides-extra|dynamic)"
+    r"[ \t]*:(.*)"
+)
 MAX_SIZE = 32 * 2**20
 """Maximum size in bytes. Real files stay below one megabyte."""
 
@@ -45,13 +50,8 @@ def parse(data: bytes, where: str) -> CoreMetadata:
     """Parse core metadata. `where` names the file in errors. Raises BadMetadata."""
     if len(data) > MAX_SIZE:
         raise BadMetadata(f"{where}: metadata of {len(data):,} bytes is too large")
-    single: dict[str, str] = {}
-    multiple: dict[str, list[str]] = {name: [] for name in MULTIPLE}
-    for name, value in _fields(_head(data).decode("utf-8", "replace")):
-        if name in SINGLE:
-            single.setdefault(name, value)
-        else:
-            multiple[name].append(value)
+    fields = _fields(data)
+    single = {name: values[0] for name, values in fields.items()}
     for required in ("metadata-version", "name", "version"):
         if not single.get(required):
             raise BadMetadata(f"{where}: invalid core metadata: no {required.title()}")
@@ -62,10 +62,10 @@ def parse(data: bytes, where: str) -> CoreMetadata:
         metadata_version=single["metadata-version"],
         name=single["name"],
         version=single["version"],
-        requires_dist=tuple(multiple["requires-dist"]),
+        requires_dist=tuple(fields["requires-dist"]),
         requires_python=single.get("requires-python") or None,
-        provides_extra=tuple(multiple["provides-extra"]),
-        dynamic=tuple(value.lower() for value in multiple["dynamic"]),
+        provides_extra=tuple(fields["provides-extra"]),
+        dynamic=tuple(value.lower() for value in fields["dynamic"]),
     )
 
 
@@ -84,28 +84,13 @@ def _same_version(a: str, b: str) -> bool:
         return False
 
 
-def _head(data: bytes) -> bytes:
-    """Return the headers, which end at the first blank line."""
-    ends = [at for at in (data.find(b"\n\n"), data.find(b"\r\n\r\n")) if at >= 0]
-    return data[: min(ends)] if ends else data
-
-
-def _fields(head: str) -> list[tuple[str, str]]:
-    """Return (lower-case name, value) of known fields, with continuation lines joined."""
-    known = SINGLE | MULTIPLE
-    found: list[tuple[str, str]] = []
-    inside = False
-    for line in head.splitlines():
-        if line[:1] in {" ", "\t"}:
-            if inside:
-                name, value = found.pop()
-                found.append((name, f"{value} {line.strip()}"))
-            continue
-        name, colon, value = line.partition(":")
-        name = name.strip().lower()
-        inside = bool(colon) and name in known
-        if inside:
-            found.append((name, value.strip()))
+def _fields(data: bytes) -> defaultdict[str, list[str]]:
+    """Return the values of the known fields by lower-case name, with continuation lines joined."""
+    # The headers end at the first blank line.
+    head = data.partition(b"\n\n")[0].partition(b"\r\n\r\n")[0].decode("utf-8", "replace")
+    found = defaultdict(list)
+    for name, value in _FIELD.findall(re.sub(r"\n[ \t]+", " ", "\n".join(head.splitlines()))):
+        found[name.lower()].append(value.strip())
     return found
 
 

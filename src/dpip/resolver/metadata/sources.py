@@ -196,11 +196,6 @@ class MetadataReader:
             remote.close()
 
 
-def parse_checked(text: bytes, file: CandidateFile) -> Dependencies:
-    """Return the dependencies in a file's METADATA. Raises BadMetadata."""
-    return records.from_metadata(identified(text, file), file.filename)
-
-
 def identified(text: bytes, file: CandidateFile) -> CoreMetadata:
     """Parse METADATA. Raises BadMetadata if it belongs to another project or version."""
     found = core_metadata.parse(text, file.filename)
