@@ -7,6 +7,7 @@ brackets, commas and keys, which is enough to tell where each value begins.
 from __future__ import annotations
 
 import re
+from collections import deque
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -87,10 +88,7 @@ class TomlDocument:
 
     @cached_property
     def _lines(self) -> dict[Keys, int]:
-        scanner = _Scanner()
-        for token in re.findall(_TOKEN, self._text):
-            scanner.take(token)
-        return scanner.lines
+        return _Scanner(self._text).lines
 
 
 def script_metadata(text: str, name: str) -> TomlDocument:
@@ -114,68 +112,51 @@ def dotted(keys: Keys) -> str:
 class _Scanner:
     """Notes the line of each key and each item of an array, from the tokens of valid TOML."""
 
-    def __init__(self) -> None:
+    def __init__(self, text: str) -> None:
         self.lines: dict[Keys, int] = {}
-        self.line = 1
-        self.table: Keys = ()
-        self.rows: dict[Keys, int] = {}
+        self._line = 1
+        self._tokens = deque(each for each in re.findall(_TOKEN, f"{text}\n") if each[0] != "#")
+        self._rows: dict[Keys, int] = {}
         """The position of the last row in each array of tables."""
-        self.key_parts: list[str] = []
-        """The parts of the dotted key that is being read."""
-        self.brackets = 0
-        """Those that begin the header on this line."""
-        self.value: Keys | None = None
-        """The value that comes next; None: a key does."""
-        self.open: list[tuple[Keys, bool]] = []
-        """The arrays (with the position of their current item) and inline tables around here."""
+        table: Keys = ()
+        while self._tokens:
+            if self._accept("["):
+                table = self._header()
+            elif not self._accept("\n", "]"):
+                self._value(self._key(table, end="="))
 
-    def take(self, token: str) -> None:
-        if token == "\n":
-            if not self.open:
-                self.value, self.brackets = None, 0
-        elif token.startswith("#"):
-            return
-        elif self.value is None and token not in {",", "}"}:
-            self._in_key(token)
-        else:
-            self._in_value(token)
-        self.line += token.count("\n")
+    def _header(self) -> Keys:
+        is_row = self._accept("[")
+        table = self._key((), end="]")
+        if is_row:
+            self._rows[table] = self._rows.get(table, -1) + 1
+            table += (self._rows[table],)
+            self.lines[table] = self._line
+        return table
 
-    def _in_key(self, token: str) -> None:
-        if token == "[":
-            self.brackets += 1
-        elif token == "=":
-            self.value = self._note(self.open[-1][0] if self.open else self.table)
-        elif token != "]":
-            self.key_parts.append(token.strip("\"'"))
-        elif self.key_parts:
-            self.table = self._note(())
-            if self.brackets > 1:
-                row = self.rows[self.table] = self.rows.get(self.table, -1) + 1
-                self.table += (row,)
-                self.lines[self.table] = self.line
-
-    def _note(self, keys: Keys) -> Keys:
-        for part in self.key_parts:
-            keys += (self.rows[keys], part) if keys in self.rows and self.brackets else (part,)
-            self.lines.setdefault(keys, self.line)
-        self.key_parts = []
+    def _key(self, keys: Keys, *, end: str) -> Keys:
+        """Read a dotted key below `keys`. Behind an array of tables, it is in the last row."""
+        while not self._accept(end):
+            row = (self._rows[keys],) if keys in self._rows else ()
+            keys += (*row, self._take().strip("\"'"))
+            self.lines.setdefault(keys, self._line)
         return keys
 
-    def _in_value(self, token: str) -> None:
-        if token in {"]", "}"}:
-            self.open.pop()
-            self.value = ()
-        elif token == ",":
-            keys, is_array = self.open[-1]
-            if is_array:
-                self.open[-1] = (*keys[:-1], int(keys[-1]) + 1), True
-            self.value = self.open[-1][0] if is_array else None
-        elif self.value is not None:
-            self.lines.setdefault(self.value, self.line)
-            if token == "[":
-                self.value = (*self.value, 0)
-                self.open.append((self.value, True))
-            elif token == "{":
-                self.open.append((self.value, False))
-                self.value = None
+    def _value(self, keys: Keys) -> None:
+        self.lines.setdefault(keys, self._line)
+        opening, position = self._take(), 0
+        while opening in {"[", "{"} and not self._accept("]", "}"):
+            if not self._accept(",", "\n"):
+                self._value((*keys, position) if opening == "[" else self._key(keys, end="="))
+                position += 1
+        # A number with a dot, or a date with a time, has further tokens.
+        while self._tokens[0] not in {",", "]", "}", "\n"}:
+            self._take()
+
+    def _accept(self, *wanted: str) -> bool:
+        """Take the next token if it is one of these."""
+        return self._tokens[0] in wanted and bool(self._take())
+
+    def _take(self) -> str:
+        self._line += self._tokens[0].count("\n")
+        return self._tokens.popleft()
