@@ -1,21 +1,15 @@
 """Cache of `dpip resolve` by command line: a repeated one costs a read of one small file.
 
-A directory beside the facts store has one file for each command line, with these parts:
+A directory beside the facts store has one file for each command line. It has a checksum, and then
+the key and the arguments of `store`, in the format of `marshal`, which needs no import. The key
+consists of the arguments, relevant variables, this Python and the user's, and this machine.
 
-    key         arguments, relevant variables, this Python and the user's, this machine
-    inputs      the output file (empty: standard output), the closing line and flags ("q": no
-                warnings, "k": the file had pins, which were kept); then rows
-                "text", a requirements file and its content
-                "state", a configuration file and its size and times
-    expires_at  in seconds since the epoch
-    warnings    for standard error
-    body        the result
-
-A result is valid until it expires or one of those files changes. Everything else is left to
+A result is valid until it expires or one of its input files changes. Everything else is left to
 `commands.py`, which solves again from cached facts. This module does without
 argparse, `pathlib` and `sqlite3`: starting Python takes 10 ms, each of those another 3 to 8.
 """
 
+import marshal
 import os
 import sys
 import time
@@ -27,13 +21,13 @@ from dpip.cli.streams import print_summary
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
+    from typing import Any
 
-FOLDER = "lines"
+FOLDER = "commands"
 FILES = 4096
 """Maximum number of files; a newer command line replaces an older one."""
-_FORMAT = "2"
-_PART, _ROW, _FIELD = "\x1d", "\x1e", "\x1f"
+_FORMAT = "3"
 _NAMED = frozenset(
     {"HOME", "USERPROFILE", "VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"}
     | {"CONDA_DEFAULT_ENV"}
@@ -48,17 +42,17 @@ def print_cached(argv: "Sequence[str]") -> bool:
     found = _read(_path(directory, key)) if key and directory else None
     if found is None or found[0] != key:
         return False
-    _, inputs, expires_at, warnings, body = found
-    rows = [row.split(_FIELD) for row in inputs.split(_ROW)]
-    if not is_fresh(float(expires_at), time.time()):
+    _, output, quiet, texts, states, expires_at, warnings, body, summary, kept_pins = found
+    if not is_fresh(expires_at, time.time()):
         return False
-    if not all(_is_unchanged(*row) for row in rows[1:]):
+    if any(state(path) != before for path, before in states.items()):
         return False
-    output, summary, flags = rows[0]
-    if output and not _has_same_pins(output, body, had_pins="k" in flags):
+    if any(_text_of(path) != before for path, before in texts.items()):
         return False
-    print_result(body, warnings, output, quiet="q" in flags)
-    if "q" not in flags:
+    if output and not _has_same_pins(output, body, had_pins=kept_pins):
+        return False
+    print_result(body, warnings, output, quiet=quiet)
+    if not quiet:
         print_summary(f"{summary} from the cache")
     return True
 
@@ -69,8 +63,8 @@ def store(
     *,
     output: str | None,
     quiet: bool,
-    texts: "Mapping[str, str]",
-    states: "Mapping[str, str]",
+    texts: dict[str, str],
+    states: dict[str, str],
     expires_at: float,
     warnings: str,
     body: str,
@@ -83,17 +77,10 @@ def store(
     file had pins, which were preferred.
     """
     key = _key(argv)
-    flags = ("q" if quiet else "") + ("k" if kept_pins else "")
-    rows: list[tuple[str, ...]] = [(output or "", summary, flags)]
-    rows += [("text", path, text) for path, text in texts.items()]
-    rows += [("state", path, found) for path, found in states.items()]
-    if key is None or any(_FIELD in part or _ROW in part for row in rows for part in row):
+    if key is None:
         return
-    inputs = _ROW.join(map(_FIELD.join, rows))
-    if _PART in key + inputs + warnings:
-        return
-    text = _PART.join((key, inputs, repr(expires_at), warnings, body))
-    data = text.encode("utf-8", "surrogateescape")
+    parts = key, output, quiet, texts, states, expires_at, warnings, body, summary, kept_pins
+    data = marshal.dumps(parts)
     target = _path(directory, key)
     try:
         os.makedirs(os.path.dirname(target), exist_ok=True)
@@ -135,13 +122,11 @@ def _key(argv: "Sequence[str]") -> str | None:
         if (name.startswith(("DPIP_", "PIP_")) and name not in _SECRETS) or name in _NAMED
     ]
     inputs = [*variables, *argv]
-    if any("@" in each or _FIELD in each for each in inputs):
-        return None
-    if "--" in argv:
+    if "--" in argv or any("@" in each for each in inputs):
         return None
     machine = tuple(os.uname()) if hasattr(os, "uname") else (sys.platform,)
     program = (_FORMAT, __version__, sys.version)
-    return _FIELD.join((*program, sys.prefix, *machine, *_pythons(), *inputs))
+    return "\0".join((*program, sys.prefix, *machine, *_pythons(), *inputs))
 
 
 def _pythons() -> list[str]:
@@ -168,16 +153,14 @@ def _path(directory: str, key: str) -> str:
     return os.path.join(directory, FOLDER, f"{number:03x}")
 
 
-def _read(path: str) -> list[str] | None:
+def _read(path: str) -> "Any":
     """Return the parts of a cache file; None if it is missing or incomplete."""
     try:
         with open(path, "rb") as file:
-            data = file.read()
-    except OSError:
+            checksum, data = file.read(8), file.read()
+        return marshal.loads(data) if checksum == b"%08x" % crc32(data) else None
+    except (OSError, EOFError, ValueError):
         return None
-    if data[:8] != b"%08x" % crc32(memoryview(data)[8:]):
-        return None
-    return data[8:].decode("utf-8", "surrogateescape").split(_PART, 4)
 
 
 def _has_same_pins(output: str, body: str, *, had_pins: bool) -> bool:
@@ -195,11 +178,9 @@ def _has_same_pins(output: str, body: str, *, had_pins: bool) -> bool:
         return False
 
 
-def _is_unchanged(kind: str, path: str, before: str) -> bool:
-    if kind == "state":
-        return state(path) == before
+def _text_of(path: str) -> str | None:
     try:
-        with open(path, "rb") as file:
-            return file.read().decode("utf-8", "replace").removeprefix("\ufeff") == before
-    except OSError:
-        return False
+        with open(path, encoding="utf-8", newline="") as file:
+            return file.read().removeprefix("\ufeff")
+    except (OSError, ValueError):
+        return None
