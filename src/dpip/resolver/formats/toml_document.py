@@ -115,7 +115,8 @@ class _Scanner:
     def __init__(self, text: str) -> None:
         self.lines: dict[Keys, int] = {}
         self._line = 1
-        self._tokens = deque(each for each in re.findall(_TOKEN, f"{text}\n") if each[0] != "#")
+        tokens: list[str] = re.findall(_TOKEN, f"{text}\n")
+        self._tokens = deque(each for each in tokens if not each.startswith("#"))
         self._rows: dict[Keys, int] = {}
         """The position of the last row in each array of tables."""
         table: Keys = ()
