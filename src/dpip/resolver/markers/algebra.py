@@ -83,7 +83,7 @@ class Constant:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Node:
+class Diagram:
     """Tests a variable: `branches[i]` applies below `cuts[i]`, the last above all."""
 
     variable: str
@@ -91,12 +91,12 @@ class Node:
     branches: tuple[Marker, ...]
 
 
-Marker = Constant | Node
+Marker = Constant | Diagram
 
 TRUE = Constant(value=True)
 FALSE = Constant(value=False)
 
-_nodes: dict[tuple[object, ...], Node] = {}
+_nodes: dict[tuple[object, ...], Diagram] = {}
 """Every node, by its content. Only `_node` makes nodes, and looks here first."""
 _negations: dict[str, str] = {}
 """The conditions that are treated as variables, each with the text of its opposite."""
@@ -112,7 +112,7 @@ def _node(variable: str, cuts: Iterable[Cut], branches: Sequence[Marker]) -> Mar
     if not kept_cuts:
         return kept[0]
     content = variable, tuple(kept_cuts), tuple(kept)
-    return _nodes.setdefault(content, Node(*content))
+    return _nodes.setdefault(content, Diagram(*content))
 
 
 def and_(left: Marker, right: Marker) -> Marker:
@@ -175,7 +175,7 @@ def _combine(left: Marker, right: Marker, zero: Marker, one: Marker) -> Marker:
 
 
 @cache  # Diagrams share nodes, so the same pair is reached on many paths.
-def _combine_nodes(left: Node, right: Node, zero: Marker, one: Marker) -> Marker:
+def _combine_nodes(left: Diagram, right: Diagram, zero: Marker, one: Marker) -> Marker:
     """Combine two nodes branch by branch, for the variable that comes first in the order."""
     variable = min(left.variable, right.variable, key=_rank)
     # With the cuts of both, each node has one branch for each range: `< 3.10` and `>= 3.8` give
@@ -190,7 +190,7 @@ def _rank(variable: str) -> tuple[int, str]:
     return known, variable
 
 
-def _along(node: Node, variable: str, cuts: list[Cut]) -> list[Marker]:
+def _along(node: Diagram, variable: str, cuts: list[Cut]) -> list[Marker]:
     """Return the branches of a node between finer cuts. For another variable, each is the node."""
     if node.variable != variable:
         return [node] * (len(cuts) + 1)
@@ -391,7 +391,7 @@ def _paths(marker: Marker, before: Clause = ()) -> Iterator[Clause]:
             yield from _paths(branch, before + conditions)
 
 
-def _options(node: Node) -> Iterator[tuple[Clause, Marker]]:
+def _options(node: Diagram) -> Iterator[tuple[Clause, Marker]]:
     """Yield each branch of a node with the conditions that lead to it."""
     variable, branches = node.variable, node.branches
     if variable in parser.VERSIONS:
