@@ -2,6 +2,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from queue import Queue
+from typing import Any
 from unittest.mock import patch
 
 from tests.resolver.indexes import LINUX, World, given
@@ -16,8 +17,7 @@ from dpip.resolver.search.facts import (
     UnavailableFact,
 )
 from dpip.resolver.search.request import ResolveRequest
-from dpip.resolver.search.result import NeedMore
-from dpip.resolver.search.session import Session
+from dpip.resolver.search.session import open_search
 
 
 class Served:
@@ -26,7 +26,6 @@ class Served:
     def __init__(self, world: World) -> None:
         self.world = world
         self.asked: list[str] = []
-        self.metadata = self
 
     def project(self, name: str) -> ProjectPage | UnavailableFact:
         self.asked.append(name)
@@ -42,10 +41,10 @@ class Served:
 
 def after_one_round(world: World, *texts: str) -> list[str]:
     """Return what is asked for although the solver has only had its first turn."""
-    served = Served(world)
-    gathered = FactFetcher(served, served)  # type: ignore[arg-type]
-    outcome = Session(ResolveRequest(given(*texts), LINUX), gathered).run()
-    assert isinstance(outcome, NeedMore)
+    served: Any = Served(world)
+    gathered = FactFetcher(served, served, lambda: served, lambda *_: None)
+    outcome = open_search(ResolveRequest(given(*texts), LINUX), gathered).run()
+    assert isinstance(outcome, FactRequest)
     jobs, submit = Queue[None](), WorkerPool.submit
 
     def submit_counted(pool: WorkerPool, job: Callable[[], None]) -> None:
@@ -57,10 +56,10 @@ def after_one_round(world: World, *texts: str) -> list[str]:
         submit(pool, run)
 
     with patch.object(WorkerPool, "submit", submit_counted):
-        gathered.fetch(outcome.needed)
+        gathered.fetch(outcome)
         jobs.join()
     gathered.close()
-    return served.asked
+    return list(served.asked)
 
 
 def test_facts_trigger_follow_up_requests() -> None:

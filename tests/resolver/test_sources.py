@@ -10,14 +10,15 @@ import msgspec
 import pytest
 from tests.simple.fixture_index import Archive, FixtureIndex, _tar_bytes, sdist, wheel
 
+from dpip.resolver.config import IndexConfig
 from dpip.resolver.download_pins import download
 from dpip.resolver.errors import HashMismatch, MetadataDiffers
 from dpip.resolver.fetch.cache import ResolveCache
 from dpip.resolver.markers.environment import current_target
 from dpip.resolver.metadata import core_metadata
 from dpip.resolver.metadata.records import parse_requirement
-from dpip.resolver.metadata.sdist import UnbuiltSdistReader
-from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver.metadata.sdist import released_metadata
+from dpip.resolver.resolve import Resolver
 from dpip.resolver.search.facts import Dependencies, DirectReference, UnavailableFact
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
 from dpip.resolver.search.result import Solution
@@ -95,20 +96,16 @@ def test_wheel_without_a_metadata_file(
     index.switches.ranges = ranges
     assert versions(solve(resolver, "app")) == {"app": "1.0", "lib": "2.0"}
     assert asked(index, ".metadata") == 0
-    assert asked(index, "app-1.0-py3-none-any.whl") == 1
+    assert asked(index, "app-1.0-py3-none-any.whl") == (1 if ranges else 2)
+    assert asked(index, "lib-2.0-py3-none-any.whl") == 1, "only the first request is in vain"
 
 
-def test_metadata_file_with_a_wrong_hash(
-    resolver: Resolver, index: FixtureIndex, tmp_path: Path
-) -> None:
+def test_metadata_file_with_a_wrong_hash(resolver: Resolver, index: FixtureIndex) -> None:
     index.switches.metadata_lies = True
     assert versions(solve(resolver, "app")) == {"app": "1.0", "lib": "2.0"}
     assert asked(index, ".metadata") == 1
-    resolver.cache.flush()
-    again = new_resolver(index, tmp_path)
-    assert versions(solve(again, "helper")) == {"helper": "1.0"}
-    assert asked(index, ".metadata") == 1, "the host is not asked again in the next run"
-    again.close()
+    assert versions(solve(resolver, "helper")) == {"helper": "1.0"}
+    assert asked(index, ".metadata") == 1, "the host is not asked again"
 
 
 def test_missing_metadata_file(index: FixtureIndex, tmp_path: Path) -> None:
@@ -120,7 +117,7 @@ def test_missing_metadata_file(index: FixtureIndex, tmp_path: Path) -> None:
     page = resolver.facts.project("app") or resolver.indexes.project("app")
     assert not isinstance(page, UnavailableFact)
     index.switches.metadata = False
-    assert isinstance(resolver.metadata.read(page.files[0][0]), Dependencies)
+    assert isinstance(resolver.readers.metadata.read(page.files[0][0]), Dependencies)
     assert asked(index, ".metadata") == 1
     resolver.close()
 
@@ -129,7 +126,6 @@ def test_cached_metadata_is_not_requested_again(
     resolver: Resolver, index: FixtureIndex, tmp_path: Path
 ) -> None:
     solve(resolver, "app")
-    resolver.cache.flush()
     index.requests.clear()
     again = new_resolver(index, tmp_path)
     solve(again, "app")
@@ -146,7 +142,6 @@ def test_dynamic_sdist_is_built(resolver: Resolver, index: FixtureIndex, tmp_pat
     index.add("src", dynamic_sdist())
     assert versions(solve(resolver, "src")) == {"src": "1.0", "lib": "2.0"}
     assert asked(index, "helper-1.0-py3-none-any.whl") == 1
-    resolver.cache.flush()
     index.requests.clear()
     again = new_resolver(index, tmp_path)
     solve(again, "src")
@@ -163,10 +158,10 @@ def test_failed_build_names_the_archive(
     index.add("src", dynamic_sdist(backend))
     page = resolver.indexes.project("src")
     assert not isinstance(page, UnavailableFact)
-    found = resolver.metadata.read(page.files[0][0])
+    found = resolver.readers.metadata.read(page.files[0][0])
     assert isinstance(found, UnavailableFact)
     assert "src-1.0.tar.gz" in found.detail
-    assert resolver.metadata.cached(page.files[0][0]) is None
+    assert resolver.readers.metadata.cached(page.files[0][0]) is None
 
 
 @pytest.mark.parametrize(
@@ -188,8 +183,8 @@ def test_metadata_of_another_project_is_rejected(
     index.add("bad", replace(good, content=content, metadata=text))
     page = resolver.indexes.project("bad")
     assert not isinstance(page, UnavailableFact)
-    assert isinstance(resolver.metadata.read(page.files[0][0]), UnavailableFact)
-    assert resolver.metadata.cached(page.files[0][0]) is None
+    assert isinstance(resolver.readers.metadata.read(page.files[0][0]), UnavailableFact)
+    assert resolver.readers.metadata.cached(page.files[0][0]) is None
 
 
 def test_metadata_cache_is_separate_for_each_index(
@@ -197,12 +192,11 @@ def test_metadata_cache_is_separate_for_each_index(
 ) -> None:
     index.switches.metadata = False
     solve(resolver, "lib")
-    resolver.cache.flush()
     page = resolver.indexes.project("lib")
     assert not isinstance(page, UnavailableFact)
     elsewhere = msgspec.structs.replace(page.files[0][0], index="https://another.example/simple/")
-    assert resolver.metadata.cached(page.files[0][0]) is not None
-    assert resolver.metadata.cached(elsewhere) is None
+    assert resolver.readers.metadata.cached(page.files[0][0]) is not None
+    assert resolver.readers.metadata.cached(elsewhere) is None
 
 
 def test_downloaded_files_are_verified_and_reused(
@@ -270,18 +264,18 @@ def test_direct_references(resolver: Resolver, index: FixtureIndex, tmp_path: Pa
     git(tree, "add", ".")
     git(tree, "commit", "--quiet", "-m", "one")
     commit = git(tree, "rev-parse", "HEAD")
-    found = resolver.direct_urls.read(tree.as_uri())
+    found = resolver.readers.direct_urls.read(tree.as_uri())
     assert isinstance(found, DirectReference)
     assert str(found.dependencies.requires[0]) == "lib<2"
     for revision in ("", "@main", f"@{commit}"):
-        found = resolver.direct_urls.read(f"git+{tree.as_uri()}{revision}")
+        found = resolver.readers.direct_urls.read(f"git+{tree.as_uri()}{revision}")
         assert isinstance(found, DirectReference), found
         assert found.file.url.endswith(f"@{commit}")
     archive = index.projects["app"][0]
-    found = resolver.direct_urls.read(f"{index.origin}/packages/{archive.filename}")
+    found = resolver.readers.direct_urls.read(f"{index.origin}/packages/{archive.filename}")
     assert isinstance(found, DirectReference)
     assert found.file.sha256 == archive.sha256
-    missing = resolver.direct_urls.read((tmp_path / "none").as_uri())
+    missing = resolver.readers.direct_urls.read((tmp_path / "none").as_uri())
     assert isinstance(missing, UnavailableFact)
 
 
@@ -294,7 +288,7 @@ def test_dependencies_without_a_build_are_those_of_the_release(tmp_path: Path) -
     }
     path = tmp_path / "old-1.0.tar.gz"
     path.write_bytes(_tar_bytes(members))
-    found = core_metadata.parse(UnbuiltSdistReader().metadata(path, path.name), path.name)
+    found = core_metadata.parse(released_metadata(path, path.name), path.name)
     assert found.requires_dist == (
         "six>=1",
         "futures ; (python_version < '3')",

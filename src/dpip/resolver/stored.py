@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING
 
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.find_links import is_file_of
-from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.metadata import records
 from dpip.resolver.metadata.direct_url import archive_at
 from dpip.resolver.metadata.local_archives import wheel_metadata
-from dpip.resolver.metadata.sdist import UnbuiltSdistReader, static_metadata
+from dpip.resolver.metadata.sdist import released_metadata, static_metadata
 from dpip.resolver.names import version
-from dpip.resolver.resolve import run_session
 from dpip.resolver.search.candidates import Candidates
 from dpip.resolver.search.facts import ProjectPage, Requirement
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
+from dpip.resolver.search.session import run_search
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -56,7 +56,7 @@ def solve_stored(request: ResolveRequest, facts: Facts) -> Solution | Impossible
 
     `facts` must answer every question, if only with an `UnavailableFact`. Raises DpipError.
     """
-    return run_session(request, facts, _no_fetch, with_hints=False)
+    return run_search(request, facts, _no_fetch)
 
 
 def _no_fetch(_needed: FactRequest) -> None:
@@ -69,7 +69,8 @@ def locked_file(
     """Return the file that an installer chooses for a locked package, or None if none fits."""
     pinned = Requirement(package.name, f"=={package.version}")
     given = UserRequirement(pinned, hashes=package.hashes)
-    listed = Candidates(ResolveRequest((given,), target, formats=formats), target, page, (given,))
+    request = ResolveRequest((given,), target, formats=formats)
+    listed = Candidates(page.name, request, target, page, (given,))
     # Several versions may match: `==2.0` also admits the local version `2.0+cpu`.
     for number in listed.universe.members(listed.matching(pinned)):
         for file in listed.installable(number):
@@ -125,9 +126,9 @@ def metadata_without_build(path: Path, file: CandidateFile) -> bytes:
     """
     if file.kind == "wheel":
         return wheel_metadata(path, file.filename)
-    return UnbuiltSdistReader().metadata(path, file.filename)
+    return released_metadata(path, file.filename)
 
 
 def dependencies_in(metadata: bytes, file: CandidateFile) -> Dependencies:
     """Return the dependencies in the METADATA of a file. Raises BadMetadata."""
-    return records.from_metadata(core_metadata.parse(metadata, file.filename), file.filename)
+    return records.from_text(metadata, file.filename)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 from typing import TYPE_CHECKING, Any
 
 from dpip.resolver.formats.portable import requested_revision, requirement_text
@@ -32,32 +31,22 @@ def requirements(
     hashes: bool = False,
     annotate: bool = True,
     constraints: Iterable[UserRequirement] = (),
-    given: Iterable[UserRequirement] = (),
 ) -> str:
-    """Return `name==version` lines, each followed by a comment with what requires or limits it.
-
-    `given` are the user's requirements, whose `--config-settings` are kept.
-    """
+    """Return `name==version` lines, each followed by a comment with what requires or limits it."""
     limits: dict[str, set[str]] = {}
     for each in constraints:
         limits.setdefault(each.requirement.name, set()).add(_option(each.origin, "-c"))
-    settings = {
-        each.requirement.url or each.requirement.name: each.config_settings
-        for each in given
-        if each.config_settings
-    }
     return "".join(
-        _line(pin, settings.get(pin.url or pin.name, ()), hashes=hashes)
+        _line(pin, hashes=hashes)
         + (_revision(pin) + _comment(pin, limits.get(pin.name, set())) if annotate else "")
         for pin in solution.pins
     )
 
 
-def _line(pin: Pin, settings: Iterable[str], *, hashes: bool) -> str:
+def _line(pin: Pin, *, hashes: bool) -> str:
     marker = f" ; {pin.marker}" if pin.marker else ""
     pinned = requirement_text(pin) if pin.url else f"{pin.name}=={pin.version}"
-    options = [f"--config-settings {shlex.quote(each)}" for each in settings]
-    options += [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
+    options = [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
     return " \\\n    ".join([f"{pinned}{marker}", *options]) + "\n"
 
 
@@ -89,39 +78,11 @@ def hashes_of(pin: Pin) -> list[str]:
     return sorted({*pin.kept_hashes, *(file.sha256 for file in pin.files if file.sha256)})
 
 
-_FILE_FIELDS = {
-    "filename": ("string, optional", "Name of the file"),
-    "url": ("string", "URL or path of the file; as you wrote it, for a direct requirement"),
-    "sha256": ("string, optional", "SHA-256 of the file, in hexadecimal"),
-    "size": ("integer, optional", "Size of the file in bytes"),
-    "metadata_sha256": ("string, optional", "SHA-256 of the file's core metadata"),
-}
-_PACKAGE_FIELDS = {
-    "name": ("string", "Normalized name"),
-    "version": ("string", "The chosen version"),
-    **_FILE_FIELDS,
-    "marker": ("string, optional", "With `--universal`: the environments that need it"),
-    "extras": ("array, optional", "Names of the requested extras"),
-    "requires_python": ("string, optional", "The Python versions that it supports"),
-    "direct": ("boolean, optional", "True if it was required by URL or path"),
-    "editable": ("boolean, optional", "True if it was required with `-e`"),
-    "index": ("string, optional", "URL of the index that lists it"),
-    "requires": ("array", "Names of the packages that it requires"),
-    "wanted_by": ("array", "Names of the packages, and places in your input, that require it"),
-    "files": ("array, optional", "With `--generate-hashes` or `--universal`: all its files"),
-    **{f"files[].{name}": about for name, about in _FILE_FIELDS.items()},
-}
-JSON_FIELDS = {
-    "version": ("integer", "Version of this format: 1"),
-    "environments": ("array, optional", "Markers of environments that were resolved separately"),
-    "packages": ("array", "The pins, sorted by name, each with the file to install"),
-    **{f"packages[].{name}": about for name, about in _PACKAGE_FIELDS.items()},
-}
-"""Type and meaning of what `as_json` writes, for the reference. Fields may only be added."""
-
-
 def as_json(solution: Solution, *, all_files: bool = False) -> str:
-    """Return the solution as a JSON object. `version` is that of the format."""
+    """Return the solution as a JSON object. `version` is that of the format.
+
+    Fields may only be added, and docs/reference/resolve-json.md describes each.
+    """
     packages = [_package(pin, all_files=all_files) for pin in solution.pins]
     body: dict[str, Any] = {"version": 1, "packages": packages}
     if solution.environments:

@@ -21,7 +21,8 @@ from dpip.base.system.programs import as_in_shell
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
 from dpip.resolver.fetch.downloads import check_hashes
 from dpip.resolver.locations import fragment, same_place, split_revision, without_password
-from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.metadata import records
+from dpip.resolver.metadata.sdist import unpack
 from dpip.resolver.project.files import ProjectFiles
 from dpip.resolver.project.sources import located, sources_of_project
 from dpip.resolver.project.workspace import ProjectFolder
@@ -37,8 +38,9 @@ from dpip.resolver.search.request import ALL
 from dpip.resolver.search.sources import sources_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
+    from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.downloads import Downloads
     from dpip.resolver.metadata.sdist import SdistReader
     from dpip.resolver.metadata.sources import MetadataReader
@@ -48,28 +50,19 @@ VCS = frozenset({"git"})
 
 
 class DirectUrlReader:
-    """Reads direct references. Thread-safe.
-
-    `no_sources` are the names, or ":all:", for which the sources of projects are not followed.
-    `commits` are URLs of repositories, each with the commit that a lock file has for it.
-    """
+    """Reads direct references. Thread-safe."""
 
     def __init__(
         self,
+        config: IndexConfig,
         downloads: Downloads,
         metadata: MetadataReader,
         sources: SdistReader,
-        *,
-        offline: bool = False,
-        no_sources: Collection[str] = (),
-        commits: Sequence[tuple[str, str]] = (),
     ) -> None:
+        self._config = config
         self._downloads = downloads
         self._metadata = metadata
         self._sources = sources
-        self._offline = offline
-        self._no_sources = no_sources
-        self._commits = commits
 
     def read(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL. Its fragment may contain hashes and a subdirectory."""
@@ -119,11 +112,6 @@ class DirectUrlReader:
     def _from_sdist(
         self, url: str, file: CandidateFile, path: Path, subdirectory: str | None
     ) -> DirectReference:
-        from dpip.resolver.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
-
-        cached = self._metadata.cached(file) if subdirectory is None else None
-        if cached is not None:
-            return DirectReference(url, file, cached)
         with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
             tree = unpack(path, Path(directory), file.filename)
             found = self._of_tree(tree / (subdirectory or ""), file.filename)
@@ -149,7 +137,7 @@ class DirectUrlReader:
         self, tree: Path, where: str, sources: Sequence[PackageSource] = ()
     ) -> Dependencies:
         text = self._sources.tree_metadata(tree, where, sources)
-        return records.from_metadata(core_metadata.parse(text, where), where)
+        return records.from_text(text, where)
 
     def _of_project(
         self, url: str, file: CandidateFile, project: ProjectFolder, where: str
@@ -171,13 +159,14 @@ class DirectUrlReader:
         return DirectReference(url, file, replace(found, requires=tuple(requires)), tuple(sources))
 
     def _named_sources(self, project: ProjectFolder) -> list[PackageSource]:
-        if ALL in self._no_sources:
+        ignored = self._config.no_sources
+        if ALL in ignored:
             return []
         found = sources_of_project(project, _variables(project))
-        return [each for each in found if each.name not in {project.name, *self._no_sources}]
+        return [each for each in found if each.name not in {project.name, *ignored}]
 
     def _checked_out(self, url: str, directory: Path) -> tuple[ProjectFolder, str]:
-        if self._offline:
+        if self._config.offline:
             raise NotOffline(f"{without_credentials(url)}: cannot read a repository with --offline")
         repository, revision = split_revision(url)
         locked = self._locked_commit(url)
@@ -195,9 +184,9 @@ class DirectUrlReader:
 
     def _locked_commit(self, url: str) -> str | None:
         """Return the commit of this package, else of another from the same revision."""
-        root = url.partition("#")[0]
-        found = [commit for known, commit in self._commits if same_place(known, url)]
-        found += [x for known, x in self._commits if same_place(known.partition("#")[0], root)]
+        root, commits = url.partition("#")[0], self._config.commits
+        found = [commit for known, commit in commits if same_place(known, url)]
+        found += [x for known, x in commits if same_place(known.partition("#")[0], root)]
         return next(iter(found), None)
 
     def wheel(self, url: str, target: Path) -> Path:
@@ -208,8 +197,8 @@ class DirectUrlReader:
             else:
                 path = local_path(url.partition("#")[0]) / fragment(url).get("subdirectory", "")
                 project = ProjectFolder(path, ProjectFiles())
-            sources = self._named_sources(project)
-            return self._sources.wheel(project.folder, target, without_credentials(url), sources)
+            sources, where = self._named_sources(project), without_credentials(url)
+            return self._sources.build(project.folder, where, sources).wheel(target)
 
 
 def archive_at(url: str) -> CandidateFile:

@@ -4,42 +4,39 @@
     `remote_zip.py`) → the whole wheel, which is kept as a download; for source archives `sdist.py`
 
 If one source fails, the next is tried. A host whose metadata files are mostly missing, or belong to
-something else, is not asked for metadata files for an hour. An error that the author made in the
-metadata is no reason to read it from somewhere else. Such files, and source archives that failed
-to build, are remembered for an hour too.
+something else, is not asked for them again in this run. An error that the author made in the
+metadata is no reason to read it from somewhere else.
 
 A file that cannot be read does not end the resolve. The result is an `UnavailableFact`, and the
 solver goes on to another file or version. Its cause says whether another attempt could help:
 
-    invalid         no: the metadata has an error, or the build has failed by itself
-    build-failed    perhaps: the build was stopped, or could not get what it requires
+    invalid         no: the metadata has an error
+    build-failed    perhaps: the build may lack a compiler, or what it requires
     broken          perhaps: the host has refused the file, or has sent something else
     offline         yes, with a network
 
-Only the first is cached. But if the wheel's host cannot be reached at all, that is raised: an
-outage must not make the solver choose an older version.
+But if the wheel's host cannot be reached at all, that is raised: an outage must not make the solver
+choose an older version.
 """
 
 from __future__ import annotations
 
-import shutil
-import tempfile
-import threading
-import time
-from contextlib import ExitStack
+from collections import Counter
+from functools import partial
 from hashlib import sha256
-from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
+
+import msgspec
 
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import origin, without_credentials
+from dpip.base.http.urls import origin
 from dpip.ipfs.archive import zips
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
-from dpip.resolver.metadata import cached_records, core_metadata, records
+from dpip.resolver.metadata import core_metadata, records
 from dpip.resolver.metadata.local_archives import wheel_metadata
-from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
+from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile, host_of
 from dpip.resolver.names import file_version, normalize, wheel_name
 from dpip.resolver.search.facts import Dependencies, UnavailableFact
 from dpip.simple import archive_metadata
@@ -48,145 +45,70 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.base.http.transport import Transport
+    from dpip.resolver.config import IndexConfig
     from dpip.resolver.fetch.cache import ResolveCache
     from dpip.resolver.fetch.downloads import Downloads
     from dpip.resolver.metadata.core_metadata import CoreMetadata
     from dpip.resolver.metadata.sdist import SdistReader
-    from dpip.resolver.search.facts import CandidateFile, Cause
+    from dpip.resolver.search.facts import CandidateFile
 
-DAY = 86400.0
-HOUR = 3600.0
 DISTRUSTED = -1_000_000
-"""A balance of `MetadataFileTrust` that the correct files of one run cannot make up for."""
-
-
-class HostRangeCache:
-    """Remembers in the cache which range requests a host supports. Implements `RangeMemory`."""
-
-    def __init__(self, cache: ResolveCache, now: float) -> None:
-        self._cache = cache
-        self._now = now
-        self._modes: dict[str, RangeMode] = {}
-
-    def mode(self, host: str) -> RangeMode:
-        """Return the first mode to try."""
-        if host not in self._modes:
-            self._modes[host] = RangeMode(self._cache.host(host, "range", self._now) or 0)
-        return self._modes[host]
-
-    def record(self, host: str, mode: RangeMode) -> None:
-        """Remember for a day that no mode before `mode` works."""
-        if mode > self.mode(host):
-            self._modes[host] = mode
-            self._cache.put_host(host, "range", int(mode), self._now + DAY)
-
-
-class MetadataFileTrust:
-    """Remembers in the cache for an hour which hosts have unreliable metadata files.
-
-    A host that copies the pages of another index may promise metadata files that it does not have.
-    Then each wheel would cost a request in vain. But a few missing files among many are no reason
-    to give up the cheapest source, so both are counted.
-    """
-
-    def __init__(self, cache: ResolveCache, now: float) -> None:
-        self._cache = cache
-        self._now = now
-        self._lock = threading.Lock()
-        self._balance: dict[str, int] = {}
-        """Files received minus files missing, by host. Below zero the host is not asked again."""
-
-    def is_trusted(self, host: str) -> bool:
-        """Return whether to ask a host for metadata files."""
-        with self._lock:
-            return self._balance_of(host) >= 0
-
-    def record_success(self, host: str) -> None:
-        """Count a correct file."""
-        self._add(host, 1)
-
-    def record_missing(self, host: str) -> None:
-        """Count a file that the page promises but the host does not have."""
-        self._add(host, -1)
-
-    def record_mismatch(self, host: str) -> None:
-        """Stop asking a host after a file with a wrong hash or wrong content."""
-        self._add(host, DISTRUSTED)
-
-    def _balance_of(self, host: str) -> int:
-        if host not in self._balance:
-            known = self._cache.host(host, "no-metadata", self._now)
-            self._balance[host] = DISTRUSTED if known else 0
-        return self._balance[host]
-
-    def _add(self, host: str, change: int) -> None:
-        with self._lock:
-            before = self._balance_of(host)
-            self._balance[host] = after = before + change
-        # Later runs only need the verdict. It can turn back, because requests that were sent before
-        # it fell may still succeed.
-        if (before < 0) != (after < 0):
-            self._cache.put_host(host, "no-metadata", int(after < 0), self._now + HOUR)
+"""A balance of metadata files that the correct files of one run cannot make up for."""
+_decode = msgspec.msgpack.Decoder(Dependencies).decode
 
 
 class MetadataReader:
     """Reads the dependencies of listed files. Thread-safe.
 
-    `builder` returns the reader of source archives, which is slow to import. Without `keep_builds`,
-    nothing about source archives is read from the cache or written to it: a build with options
-    such as --config-settings may find other dependencies than a plain one. A wheel of at most
-    `whole_up_to` bytes is downloaded, and not read by ranges.
+    `builder` returns the reader of source archives, which is slow to import.
     """
 
     def __init__(
         self,
+        config: IndexConfig,
         transport: Transport,
         cache: ResolveCache,
         downloads: Downloads,
         builder: Callable[[], SdistReader],
-        *,
-        now: float | None = None,
-        offline: bool = False,
-        refresh: bool = False,
-        keep_builds: bool = True,
-        whole_up_to: int = 0,
     ) -> None:
-        self._whole_up_to = whole_up_to
-        self._keep_builds = keep_builds
+        self._config = config
         self._transport = transport
         self._cache = cache
         self._downloads = downloads
         self._builder = builder
-        self._now = time.time() if now is None else now
-        self._offline = offline
-        self._refresh = refresh
-        self._memory = HostRangeCache(cache, self._now)
-        self._metadata_files = MetadataFileTrust(cache, self._now)
+        self._range_modes: dict[str, RangeMode] = {}
+        self._balance: Counter[str] = Counter()
+        """Metadata files received minus those missing, by host. Below zero it is not asked again.
+
+        A host that copies the pages of another index may promise metadata files that it does not
+        have. Then each wheel would cost a request in vain. But a few missing files among many are
+        no reason to give up the cheapest source, so both are counted.
+        """
 
     def cached(self, file: CandidateFile) -> Dependencies | None:
         """Return the cached dependencies of a file, or None."""
-        return cached_records.load(self._cache, file) if self._is_cacheable(file) else None
+        key = self._cache_key(file)
+        data = self._cache.metadata(key) if key else None
+        try:
+            return _decode(data) if data else None
+        except msgspec.DecodeError:
+            return None
 
-    def _is_cacheable(self, file: CandidateFile) -> bool:
-        """Return whether another run would read the same dependencies."""
-        return self._keep_builds or file.kind == "wheel"
+    def _cache_key(self, file: CandidateFile) -> str | None:
+        """Return the key of a file's dependencies; None if another run might read other ones."""
+        if file.sha256 is None or (self._config.builds and file.kind == "sdist"):
+            return None
+        # With the source in the key, no index can supply metadata for another's file.
+        return f"{file.sha256} {file.metadata_sha256 or file.index}"
 
     def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a file from the first source that works."""
-        known: Dependencies | UnavailableFact | None = self.cached(file)
-        # --refresh forgets only failures. Dependencies are cached by the hash of their file, and
-        # cannot be out of date.
-        if known is None and not self._refresh and self._is_cacheable(file):
-            known = cached_records.load_failure(self._cache, file, self._now)
+        known = self.cached(file)
         if known is not None:
             return known
         found = self._read(file)
-        if not self._is_cacheable(file):
-            return found
-        if isinstance(found, Dependencies):
-            cached_records.save(self._cache, file, found)
-        elif found.cause == "invalid":
-            cached_records.save_failure(self._cache, file, found, self._now + HOUR)
+        if isinstance(found, Dependencies) and (key := self._cache_key(file)):
+            self._cache.put_metadata(key, msgspec.msgpack.encode(found))
         return found
 
     def _read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
@@ -198,8 +120,7 @@ class MetadataReader:
         except NotOffline as error:
             return UnavailableFact("offline", error.message)
         except BuildFailed as error:
-            cause: Cause = "invalid" if error.is_repeatable else "build-failed"
-            return UnavailableFact(cause, error.message)
+            return UnavailableFact("build-failed", error.message)
         except (BadMetadata, BadAnswer, HashMismatch, HttpFailure) as error:
             return UnavailableFact("broken", error.message)
         # So far, BadMetadata has meant that the wrong bytes have arrived. From here on they are the
@@ -210,18 +131,15 @@ class MetadataReader:
             return UnavailableFact("invalid", error.message)
 
     def _sdist(self, file: CandidateFile) -> CoreMetadata:
-        path, _ = self._downloads.get(file.url, file.filename, file.sha256)
+        path = self._downloads.path_of(file)
         return identified(self._builder().metadata(path, file.filename), file)
 
     def _wheel(self, file: CandidateFile) -> CoreMetadata:
         """Read the metadata of a wheel from the first source that has it."""
-        path = self._downloads.cached(file.sha256, file.filename)
-        if path is None and file.url.startswith("file:"):
-            path, _ = self._downloads.get(file.url, file.filename, file.sha256)
-        if path is not None:
-            return identified(wheel_metadata(path, file.filename), file)
+        if file.url.startswith("file:") or self._downloads.cached(file.sha256, file.filename):
+            return identified(wheel_metadata(self._downloads.path_of(file), file.filename), file)
         # Behind a proxy that caches, requests go on offline: it may have the answers.
-        if self._offline and not self._transport.only_cached:
+        if self._config.offline and not self._transport.only_cached:
             raise NotOffline(f"the metadata of {file.filename} is not cached")
         text = self._metadata_file(file)
         if text is not None:
@@ -229,26 +147,25 @@ class MetadataReader:
                 return identified(text, file)
             except BadMetadata:
                 # It is no metadata, or that of another release. The wheel itself may be fine.
-                self._metadata_files.record_mismatch(_host(file.url))
+                self._balance[host_of(file.url)] = DISTRUSTED
         # Without a hash, the download would not be found again.
-        if file.sha256 and file.size and file.size <= self._whole_up_to:
-            path, _ = self._downloads.get(file.url.partition("#")[0], file.filename, file.sha256)
-            return identified(wheel_metadata(path, file.filename), file)
+        if file.sha256 and file.size and file.size <= self._config.whole_up_to:
+            return identified(wheel_metadata(self._downloads.path_of(file), file.filename), file)
         return identified(self._by_ranges(file), file)
 
     # -- the metadata file
 
     def _metadata_file(self, file: CandidateFile) -> bytes | None:
         """Return the wheel's metadata file, or None if the wheel itself must be read."""
-        host = _host(file.url)
-        if file.metadata_sha256 is None or not self._metadata_files.is_trusted(host):
+        host = host_of(file.url)
+        if file.metadata_sha256 is None or self._balance[host] < 0:
             return None
         # A link may end in `#sha256=…`; the suffix belongs to the path before it.
         url = file.url.partition("#")[0] + ".metadata"
         try:
             with self._transport.send(Request(url, {"Accept-Encoding": "gzip"})) as response:
                 if response.status != 200:
-                    self._metadata_files.record_missing(host)
+                    self._balance[host] -= 1
                     return None
                 text = response.read(core_metadata.MAX_SIZE)
         except (BadAnswer, NotOffline, Unreachable):
@@ -257,63 +174,26 @@ class MetadataReader:
             return None
         # A page may offer a metadata file without giving its hash (PEP 658).
         if file.metadata_sha256 not in {"", sha256(text).hexdigest()}:
-            self._metadata_files.record_mismatch(host)
+            self._balance[host] = DISTRUSTED
             return None
-        self._metadata_files.record_success(host)
+        self._balance[host] += 1
         return text
 
     # -- the wheel itself
 
     def _by_ranges(self, file: CandidateFile) -> bytes:
-        """Read METADATA by range requests. If the server sends the whole wheel, keep it."""
-        with ExitStack() as stack:
-            whole: Path | None = None
-
-            def spool() -> IO[bytes]:
-                # Created only if needed, because a killed process would leave it behind.
-                nonlocal whole
-                directory = tempfile.TemporaryDirectory(prefix="dpip-wheel-")
-                whole = Path(stack.enter_context(directory)) / "wheel"
-                return whole.open("w+b")
-
-            remote = RemoteFile(
-                file.url.partition("#")[0],
-                self._transport,
-                size=file.size,
-                memory=self._memory,
-                spool=spool,
-            )
-            # The reader of wheels does no I/O: it names the ranges that it needs, and `zips.run`
-            # gets them.
-            steps = archive_metadata.wheel_metadata(
-                file.filename, remote.size, whole=remote.is_whole
-            )
-            try:
-                text = zips.run(steps, remote.read)
-            except InvalidArchive as error:
-                raise BadMetadata(f"{file.filename}: {error}") from None
-            finally:
-                remote.close()
-            if whole is not None:
-                self._keep(whole, file)
-        return text
-
-    def _keep(self, whole: Path, file: CandidateFile) -> None:
-        """Keep a wheel that has arrived whole, so that it is not downloaded again to install it.
-
-        Unlike its parts, it can be checked against its hash. Raises HashMismatch.
-        """
-        path, digest = self._downloads.add(whole, file.filename)
-        if file.sha256 not in {None, digest}:
-            shutil.rmtree(path.parent, ignore_errors=True)
-            raise HashMismatch(
-                f"{without_credentials(file.url)}: sha256 is {digest}, not {file.sha256}"
-            )
-
-
-def parse_checked(text: bytes, file: CandidateFile) -> Dependencies:
-    """Return the dependencies in a file's METADATA. Raises BadMetadata."""
-    return records.from_metadata(identified(text, file), file.filename)
+        """Read METADATA by range requests, or from a download, which is kept for the install."""
+        url, download = file.url.partition("#")[0], partial(self._downloads.path_of, file)
+        remote = RemoteFile(url, self._transport, self._range_modes, download, file.size)
+        # The reader of wheels does no I/O: it names the ranges that it needs, and `zips.run` gets
+        # them.
+        steps = archive_metadata.wheel_metadata(file.filename, remote.size, whole=remote.is_whole)
+        try:
+            return zips.run(steps, remote.read)
+        except InvalidArchive as error:
+            raise BadMetadata(f"{file.filename}: {error}") from None
+        finally:
+            remote.close()
 
 
 def identified(text: bytes, file: CandidateFile) -> CoreMetadata:
@@ -339,7 +219,3 @@ def is_readable(url: str) -> bool:
     except ValueError:
         return False
     return scheme in {"http", "https"} and bool(host)
-
-
-def _host(url: str) -> str:
-    return ":".join(map(str, origin(url)[1:]))

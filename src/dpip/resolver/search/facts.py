@@ -4,7 +4,7 @@ The solver is synchronous and does no I/O. When a fact is missing it stops and r
 `FactRequest`: the facts that it needs now, and those that it will probably need next. The caller
 fetches them, in any order, and runs the solver again:
 
-    solve → NeedMore(request) → fetch → solve → … → Solution | Impossible
+    solve → FactRequest → fetch → solve → … → Solution | Impossible
 
 The solver's decisions depend on the facts only, not on the order in which they arrive. For this
 to hold, a `Facts` must return the same fact for the same argument during a whole run.
@@ -60,7 +60,7 @@ class ProjectPage(msgspec.Struct, frozen=True):
     files: Sequence[tuple[CandidateFile, ...]]
 
 
-class Requirement(msgspec.Struct, frozen=True):
+class Requirement(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """A dependency specifier (PEP 508), parsed."""
 
     name: str
@@ -78,8 +78,12 @@ class Requirement(msgspec.Struct, frozen=True):
         return f"{self.name}{extras}{where}{f' ; {self.marker}' if self.marker else ''}"
 
 
-class Dependencies(msgspec.Struct, frozen=True):
-    """The dependency fields of a file's core metadata."""
+class Dependencies(msgspec.Struct, frozen=True, array_like=True):
+    """The dependency fields of a file's core metadata.
+
+    The cache has these fields and those of `Requirement` by position, so a change needs a new
+    `SCHEMA` (`base/cache_directory.py`).
+    """
 
     name: str
     version: str
@@ -148,7 +152,7 @@ def split_page_key(key: str) -> tuple[str, str]:
 
 
 Cause = Literal["not-found", "offline", "refused", "broken", "invalid", "build-failed"]
-""""invalid" is final: the metadata was read and has an error, or its build failed by itself."""
+""""invalid" is final: the metadata was read and has an error."""
 
 
 class UnavailableFact(msgspec.Struct, frozen=True):
