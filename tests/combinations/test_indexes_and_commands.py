@@ -19,13 +19,17 @@ from typing import Any, NamedTuple
 
 import pytest
 from tests.features.peers.processes import filenames
+from tests.ipfs.trees import write_tree
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
+from dpip import settings
 from dpip.cli.main import main
 from dpip.client import control
 from dpip.client.ipc.process import read_record
+from dpip.features.published import ipfs_content
+from dpip.ipfs import CID
 from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
 
@@ -255,7 +259,8 @@ def published(cell: Cell) -> list[str]:
     """Publish the home; return the kinds whose wheels are anywhere in its index."""
     root = ask("index", "publish", "--key", "self")["root"].removeprefix("/ipfs/")
     shutil.rmtree(cell.folder / "published", ignore_errors=True)
-    run("ipfs", "get", root, "-o", str(cell.folder / "published"))
+    with ipfs_content.opened(settings.load()) as content:
+        write_tree(content, CID.parse(root), cell.folder / "published")
     files = {path.read_bytes() for path in (cell.folder / "published").rglob("*.whl")}
     return [kind for kind in KINDS if WHEELS[kind].content in files]
 

@@ -100,14 +100,10 @@ REFUSED = [
     *(f"snapshot {each} {CID}" for each in ("show", "use", "remove")),
     "peers list", "peers status", "peers events", "peers rids", "peers get orn:x.y:z",
     "store gc", "store verify", f"store pin {CID}", f"store unpin {CID}", "store pins",
-    "ipfs add requirements.txt", "ipfs block put requirements.txt",
-    "ipfs car import requirements.txt",
-    *(f"ipfs {each} {CID}" for each in ("cat", "get", "ls", "stat", "verify", "car export")),
-    *(f"ipfs {each} {CID}" for each in ("block get", "block stat", "block rm", "name publish")),
-    "ipfs key gen new", "ipfs key list",
-    "ipfs key import new self.pem --format pem-pkcs8-cleartext",
-    "ipfs key export self", "ipfs key rename self new", "ipfs key rm self",
-    f"ipfs name put {NAME} requirements.txt", f"ipfs name get {NAME}", f"ipfs name resolve {NAME}",
+    "ipfs add requirements.txt", "ipfs car import requirements.txt",
+    *(f"ipfs {each} {CID}" for each in ("cat", "ls", "car export")),
+    "ipfs key gen new", "ipfs key list", "ipfs key import new self.pem",
+    "ipfs key export self", "ipfs key rm self",
 ]  # fmt: skip
 WITHOUT_DATABASES = [
     "status", "node stop", "node logs", "node open", "node restore requirements.txt",

@@ -1,6 +1,11 @@
 from __future__ import annotations
 
 import pytest
+from cryptography.hazmat.primitives.serialization import (
+    BestAvailableEncryption,
+    Encoding,
+    PrivateFormat,
+)
 from hypothesis import given
 from hypothesis import strategies as st
 from tests import programs
@@ -131,17 +136,17 @@ def test_keys_round_trip() -> None:
     for again in (
         PrivateKey.from_protobuf(KEY.to_protobuf()),
         PrivateKey.from_pem(KEY.to_pem()),
-        PrivateKey.from_pem(KEY.to_pem(b"secret"), b"secret"),
     ):
         assert again.name == KEY.name
-    assert b"ENCRYPTED" in KEY.to_pem(b"secret")
     assert PublicKey.of_name(KEY.name) == KEY.public
 
 
-@pytest.mark.parametrize("password", [None, b"wrong"])
-def test_an_encrypted_key_needs_its_password(password: bytes | None) -> None:
+def test_an_encrypted_key_is_refused() -> None:
+    locked = KEY._key.private_bytes(
+        Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"x")
+    )
     with pytest.raises(InvalidKey):
-        PrivateKey.from_pem(KEY.to_pem(b"secret"), password)
+        PrivateKey.from_pem(locked)
 
 
 @given(st.binary(max_size=80))

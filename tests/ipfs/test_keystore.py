@@ -36,7 +36,7 @@ def test_existing_key_is_not_overwritten(
     with pytest.raises(InvalidArgument):
         keys.put("one", PrivateKey.generate())
     assert keys.get("one").name == first.name
-    keys.rename("one", "two")
+    assert keys.find(first.name.encode("k")).name == first.name
+    keys.remove("one")
     with pytest.raises(NotFound):
         keys.get("one")
-    assert keys.find(first.name.encode("k")).name == first.name

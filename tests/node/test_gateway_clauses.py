@@ -39,7 +39,7 @@ def fixtures() -> made.Fixtures:
 
 
 def fill_by_command(fixtures: made.Fixtures, home: Path, scratch: Path) -> None:
-    """Import all CAR files and records."""
+    """Import all CAR files."""
     files = []
     for number, data in enumerate(fixtures.cars):
         files.append(scratch / f"{number}.car")
@@ -47,14 +47,6 @@ def fill_by_command(fixtures: made.Fixtures, home: Path, scratch: Path) -> None:
     done = dpip("ipfs", "car", "import", *map(str, files), DPIP_HOME=str(home))
     assert done.returncode == 0, done.stderr
     assert str(fixtures.cid("hamt")) in done.stdout
-    for name, raw in fixtures.records.items():
-        path = scratch / "record"
-        path.write_bytes(raw)
-        done = dpip("ipfs", "name", "put", name, str(path), DPIP_HOME=str(home))
-        assert done.returncode == 0, done.stderr
-    for name, raw in fixtures.refused.items():
-        path.write_bytes(raw)
-        assert dpip("ipfs", "name", "put", name, str(path), DPIP_HOME=str(home)).returncode != 0
 
 
 def put_records(fixtures: made.Fixtures, running: AnyNode) -> None:
@@ -115,4 +107,5 @@ def test_clauses_hold_for_content_added_before_the_start(
     fill_by_command(fixtures, home, tmp_path)
     with node(home, "--offline", **environment(readers)) as running:
         add_private(running, readers)
+        put_records(fixtures, running)
         check_all(fixtures, running)

@@ -85,7 +85,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "store pin": ("cli.commands.store.pin", "Protect files from garbage collection"),
     "store unpin": ("cli.commands.store.pin", "Remove pins"),
     "store pins": ("cli.commands.store.pin", "List pins"),
-    "ipfs": ("features.published.commands.ipfs", "Add, read and publish IPFS content"),
+    "ipfs": ("features.published.commands.ipfs", "Add and read IPFS content, and manage keys"),
     "completion": ("cli.commands.completion", "Print a script for shell completion"),
 }
 """Command to (module below `dpip`, summary). A module may declare further subcommands."""

@@ -45,7 +45,6 @@ from typing import TYPE_CHECKING
 
 __all__ = [
     "CID",
-    "CODEC_NAMES",
     "DAG_PB",
     "RAW",
     "Block",
@@ -62,7 +61,7 @@ __all__ = [
 
 if TYPE_CHECKING:
     from .blockstore import Block, Blockstore, MemoryBlockstore
-    from .cid import CID, CODEC_NAMES, DAG_PB, RAW, inline, verify
+    from .cid import CID, DAG_PB, RAW, inline, verify
     from .wrappers import (
         BlockstoreWrapper,
         BufferedBlockstore,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import sys
 import tarfile
 from pathlib import Path
@@ -14,11 +13,7 @@ from dpip.base.http.transport import Transport
 from dpip.base.system.names import is_plain_name
 from dpip.base.unpack import unpack_tar
 from dpip.ipfs.archive.store import LocalArchives
-from dpip.ipfs.blockstore import MemoryBlockstore
-from dpip.ipfs.errors import InvalidArgument, InvalidPath
-from dpip.ipfs.unixfs import tree
-from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs.errors import InvalidArgument
 from dpip.resolver.fetch.downloads import Downloads
 
 NOWHERE = ["", ".", "..", "a/b", "/", "a\0"]
@@ -32,21 +27,9 @@ def test_plain_names(name: str) -> None:
     assert is_plain_name(name, windows=True) == (name not in NOWHERE + NOT_ON_WINDOWS)
 
 
-def write_directory(target: Path, contents: dict[str, bytes]) -> None:
-    store = MemoryBlockstore()
-    importer, directory = tree.Importer(store), Directory(store, UNIXFS_V1_2025)
-    for name, content in contents.items():
-        link = importer.add_stream(io.BytesIO(content)).link
-        directory.set(name, link.cid, link.tsize)
-    importer.flush()
-    tree.write(store, directory.write().cid, target)
-
-
 @only_on_windows
 @pytest.mark.parametrize("name", NOT_ON_WINDOWS)
 def test_nothing_writes_a_name_that_means_something_else(name: str, tmp_path: Path) -> None:
-    with pytest.raises(InvalidPath):
-        write_directory(tmp_path / "got", {name: b"x"})
     with tarfile.open(tmp_path / "a.tar", "w") as archive:
         archive.addfile(tarfile.TarInfo(name))
     with tarfile.open(tmp_path / "a.tar") as archive, pytest.raises(tarfile.ExtractError):
@@ -59,12 +42,3 @@ def test_nothing_writes_a_name_that_means_something_else(name: str, tmp_path: Pa
 def test_a_download_is_not_stored_under_a_path(tmp_path: Path) -> None:
     with pytest.raises(Unreachable, match="not a file name"):
         Downloads(tmp_path, Transport()).get("http://127.0.0.1:9/", "../a-1.zip", "0" * 64)
-
-
-def test_names_that_differ_in_case_do_not_replace_each_other(tmp_path: Path) -> None:
-    contents = {"A": b"upper", "a": b"lower"}
-    try:
-        write_directory(tmp_path / "got", contents)
-    except FileExistsError:
-        del contents["a"]
-    assert {path.name: path.read_bytes() for path in (tmp_path / "got").iterdir()} == contents

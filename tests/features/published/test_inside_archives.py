@@ -44,8 +44,6 @@ def test_an_archive_is_a_tree(name: str, run: Run, tmp_path: Path) -> None:
     assert run("ls", f"ipfs://{root}/{name}/") == run("ls", f"{root}/{name}/")
     assert run("ls", f"{archive}/lamp") == b"- 10 __init__.py\n- 2500000 data/\n"
     assert run("cat", f"{archive}/lamp/data/large") == LARGE
-    part = run("cat", f"{archive}/lamp/data/large", "-o", 2**20 - 2, "-l", 5)
-    assert part == LARGE[2**20 - 2 : 2**20 + 3]
     assert b"is a directory" in run("cat", f"{archive}/lamp", code=1)
     for command in ("ls", "cat"):
         assert b"has no 'lam'" in run(command, f"{archive}/lam", code=1)

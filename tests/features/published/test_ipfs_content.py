@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import http.client
 import json
+import subprocess
+import sys
 import time
 import urllib.parse
 import zipfile
@@ -11,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.ipfs.conformance.archive_store import put
+from tests.ipfs.trees import has_all
 from tests.node.nodes import dpip, node
 
 from dpip.features.published.content_routing import own_provider
@@ -87,26 +90,22 @@ def test_a_node_serves_what_the_command_adds(tmp_path: Path) -> None:
         assert ask(running.url, path, "PUT", record.raw, Content_Type=RECORD)[0] == 200
         assert ask(running.url, path, Accept=RECORD) == (200, record.raw)
         assert ask(running.url, f"/ipns/{name}/") == (200, b"<p>hello")
-        resolved = dpip("ipfs", "name", "resolve", name, DPIP_HOME=str(home))
-        assert resolved.stdout.strip() == f"/ipfs/{cid}"
+        page = dpip("ipfs", "cat", f"/ipns/{name}/index.html", DPIP_HOME=str(home))
+        assert page.stdout == "<p>hello"
         found = json.loads(ask(running.url, f"/routing/v1/providers/{cid}")[1])["Providers"]
         port = urllib.parse.urlsplit(running.url).port
         assert [one["Addrs"] for one in found] == [[f"/ip4/127.0.0.1/tcp/{port}/http"]]
 
 
-def by_hand(home: Path, root: CID, target: Path) -> bytes:
-    """Read an archive by the command, without a node; return what `get` writes."""
-    whole = dpip("ipfs", "get", str(root), "-o", str(target), DPIP_HOME=str(home))
-    assert whole.returncode == 0, whole.stderr
-    data = target.read_bytes()
-    start = dpip("ipfs", "cat", str(root), "-l", "4", DPIP_HOME=str(home))
-    assert start.stdout.encode() == data[:4]
+def by_hand(home: Path, root: CID) -> bytes:
+    """Read an archive by the command, without a node."""
+    command = [sys.executable, "-m", "dpip", "ipfs", "cat", "--home", str(home), str(root)]
+    data = subprocess.check_output(command)
     listed = dpip("ipfs", "ls", str(root), DPIP_HOME=str(home))
     assert listed.returncode == 0, listed.stderr
     pieces = [line.split()[0] for line in listed.stdout.splitlines()]
     assert len(pieces) > 1
-    checked = dpip("ipfs", "verify", str(root), DPIP_HOME=str(home))
-    assert "ok" in checked.stdout, checked.stderr
+    assert has_all(home, root)
     return data
 
 
@@ -120,10 +119,10 @@ def test_whole_and_split_archives_are_ipfs_files(tmp_path: Path) -> None:
         added = archives.add(put(archives.files, data, wheel.name).sha256)
     with node(home, "--offline") as running:
         assert ask(running.url, f"/ipfs/{added.root}?filename={wheel.name}") == (200, data)
-    assert by_hand(home, added.root, tmp_path / "whole") == data
+    assert by_hand(home, added.root) == data
     with opened(home) as archives:
         assert size_limit.trim(archives, 0, keep=-1).dropped == 1
-    assert by_hand(home, added.root, tmp_path / "made-again") == data
+    assert by_hand(home, added.root) == data
     with opened(home) as archives:
         size_limit.trim(archives, 0, keep=-1)
     with node(home, "--offline") as running:

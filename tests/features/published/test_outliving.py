@@ -13,6 +13,7 @@ from tests import programs
 from tests.features.published.test_following import ask, get, run, sync
 from tests.features.published.test_kubo import install, mounted
 from tests.ipfs import swarms
+from tests.ipfs.trees import has_all
 from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
@@ -108,7 +109,7 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
     with FixtureIndex() as upstream, node(a, "--index-url", upstream.url) as publisher:
         head = publish(a, upstream)
         run(b, "index", "use", "--keep", f"{head['name']}@{publisher.url}")
-        run(b, "ipfs", "verify", head["root"])
+        assert has_all(b, head["root"])
         upstream.add("unused", newer)
         root = ask(a, "mirror", "sync")["published"]["root"]
         assert root != head["root"]
@@ -116,7 +117,7 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
             follower.schedule_tasks("index heads", "whole indexes")
             until(lambda: set(pins().values()) == {root})
     run(b, "store", "gc", "--cache", "--grace", "0")
-    run(b, "ipfs", "verify", f"/ipns/{head['name']}")
+    assert has_all(b, root)
     assert newer.filename in run(b, "ipfs", "ls", f"{root}/unused")
     run(b, "index", "remove", head["name"])
     assert pins() == {}

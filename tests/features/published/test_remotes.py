@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.features.published.test_following import ask, run
+from tests.ipfs.trees import has_all
 from tests.ports import free_port
 
 from dpip.features.published.tree import put_file
@@ -155,14 +156,14 @@ def test_pin_means_stored(gateway: Gateway, tmp_path: Path) -> None:
         "pinned": [str(gateway.root)]
     }
     run(tmp_path, "store", "gc", "--cache", "--grace", "0")
-    run(tmp_path, "ipfs", "verify", str(gateway.root))
+    assert has_all(tmp_path, gateway.root)
     assert run(tmp_path, "store", "unpin", f"/ipns/{NAME}") == "Unpinned 1 CID\n"
 
 
 def test_ipfs_commands_read_a_followed_index(gateway: Gateway, tmp_path: Path) -> None:
     run(tmp_path, "index", "use", f"{NAME}@{gateway.url}")
     assert run(tmp_path, "ipfs", "ls", f"ipns://{NAME}").split()[2] == "file"
-    run(tmp_path, "ipfs", "verify", f"/ipns/{NAME}", code=1)
+    assert not has_all(tmp_path, gateway.root)
 
 
 def test_lifetime_option(tmp_path: Path) -> None:

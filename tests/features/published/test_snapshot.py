@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.ipfs.trees import write_tree
 from tests.simple.fixture_index import Archive, noise, sdist, wheel
 from tests.timeouts import patient
 
@@ -45,7 +46,6 @@ from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.ipfs.unixfs.tree import Importer
-from dpip.ipfs.unixfs.tree import write as write_tree
 from dpip.simple.model import File, Project
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import Routes

@@ -83,14 +83,14 @@ def resolve(settings: Settings, store: Blockstore, address: str) -> CID:
     text, gateways = split_gateways(address)
     path = ContentPath.parse(text)
     if path.mutable:
-        look_up(settings, path.root, gateways)
+        _look_up(settings, path.root, gateways)
     dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
     source = ContentSource(store, ipfs_content.records(settings), time.time_ns, dns)
     root, segments, _ = resolve_names(source, path)
     return unixfs.resolve(store, root, segments).cid
 
 
-def look_up(settings: Settings, name: str, gateways: tuple[str, ...] = ()) -> None:
+def _look_up(settings: Settings, name: str, gateways: tuple[str, ...]) -> None:
     """Store the newest record of an IPNS name or domain, if anybody can be asked for it.
 
     Raises NoHead, unless a valid record is known.

@@ -1,7 +1,7 @@
 """Renewal of IPNS records before they expire.
 
 Once a record expires, its name cannot be resolved any more. So a node renews the records of all of
-its keys: heads of published indexes, and those of `dpip ipfs name publish`. See `ipns.renew`.
+its keys: the heads of its own indexes, and those that another home has signed with the same key.
 """
 
 from __future__ import annotations

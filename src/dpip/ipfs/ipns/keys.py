@@ -139,13 +139,13 @@ class PrivateKey:
         return key
 
     @classmethod
-    def from_pem(cls, data: bytes, password: bytes | None = None) -> PrivateKey:
-        """Read a PKCS#8 PEM file. Raises InvalidKey, also for a wrong password."""
+    def from_pem(cls, data: bytes) -> PrivateKey:
+        """Read a PKCS#8 PEM file. Raises InvalidKey, also if it is encrypted."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
         from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
         try:
-            key = load_pem_private_key(data, password)
+            key = load_pem_private_key(data, None)
         except (TypeError, ValueError) as error:
             raise InvalidKey(f"cannot read the key: {error}") from None
         if not isinstance(key, Ed25519PrivateKey):
@@ -161,16 +161,15 @@ class PrivateKey:
         """Return the unencrypted libp2p PrivateKey message, which Kubo can import."""
         return number(1, ED25519) + blob(2, self._key.private_bytes_raw() + self.public.raw)
 
-    def to_pem(self, password: bytes | None = None) -> bytes:
-        """Return the key as PKCS#8 PEM, encrypted if there is a password."""
-        from cryptography.hazmat.primitives import serialization
-
-        encryption: serialization.KeySerializationEncryption = serialization.NoEncryption()
-        if password:
-            encryption = serialization.BestAvailableEncryption(password)
-        return self._key.private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption
+    def to_pem(self) -> bytes:
+        """Return the key as unencrypted PKCS#8 PEM."""
+        from cryptography.hazmat.primitives.serialization import (
+            Encoding,
+            NoEncryption,
+            PrivateFormat,
         )
+
+        return self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
     def sign(self, message: bytes) -> bytes:
         """Return the 64-byte signature."""

@@ -64,11 +64,6 @@ class Keystore:
         except FileNotFoundError:
             raise NotFound(f"no key named {name!r}") from None
 
-    def rename(self, old: str, new: str) -> None:
-        """Rename a key. Raises NotFound, InvalidArgument."""
-        self.put(new, self.get(old))
-        self.remove(old)
-
     def find(self, text: str) -> PrivateKey:
         """Return the key with this name or this IPNS name. Raises NotFound."""
         if _NAME.fullmatch(text) and self._path(text).exists():

@@ -4,7 +4,7 @@ To write: `FileHasher` converts a stream, `Directory` makes and changes a direct
 adds a tree from the disk. A `Profile` has the parameters that determine the CIDs.
 
 To read: `split` parses a path and `resolve` follows it. Then `read` yields a file's data, `entries`
-lists a directory, `write` copies either to the disk, and `walk` yields all blocks below a root.
+lists a directory, and `walk` yields all blocks below a root.
 """
 
 from ..codecs.dagpb import Link
@@ -16,7 +16,7 @@ from .importer import FileHasher, Leaf, layout
 from .nodes import Kind
 from .profiles import UNIXFS_V1_2025, Profile, profile
 from .traverse import changed_entries, walk
-from .tree import AddedEntry, Importer, size_to_add, write
+from .tree import AddedEntry, Importer, size_to_add
 
 __all__ = [
     "UNIXFS_V1_2025",
@@ -47,5 +47,4 @@ __all__ = [
     "size_to_add",
     "split",
     "walk",
-    "write",
 ]

@@ -1,19 +1,16 @@
-"""Imports local files and directories into UnixFS, and writes them back to disk."""
+"""Imports local files and directories into UnixFS."""
 
 from __future__ import annotations
 
 import os
-from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, BinaryIO
-
-from dpip.base.system.names import is_plain_name
 
 from ..blockstore import Block, MemoryBlockstore
 from ..codecs import dagpb
 from ..codecs.dagpb import Link, PBNode
-from ..errors import InvalidArgument, InvalidPath
-from . import dag, files, nodes
+from ..errors import InvalidArgument
+from . import nodes
 from .directory import Directory
 from .importer import FileHasher
 from .nodes import Kind
@@ -24,7 +21,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from ..blockstore import Blockstore
-    from ..cid import CID
 
 READ = 1 << 20
 BATCH = 8 * 2**20
@@ -159,35 +155,3 @@ class _Batched(MemoryBlockstore):
         """Forward the blocks."""
         for block in blocks:
             self._keep(block)
-
-
-def write(store: Blockstore, cid: CID, target: Path) -> None:
-    """Write the content of a CID to a new path.
-
-    Raises FileExistsError, and InvalidPath for names that would lead out of the target.
-    """
-    entry = dag.load(store, cid)
-    if entry.kind is Kind.SYMLINK:
-        target.symlink_to(os.fsdecode(entry.data.data or b""))
-    elif entry.is_directory:
-        target.mkdir()
-        for link in dag.entries(store, entry):
-            if not is_plain_name(link.name):
-                raise InvalidPath(f"{cid} has an entry named {link.name!r}")
-            write(store, link.cid, target / link.name)
-    else:
-        with _new(target) as file:
-            for piece in files.read(store, cid):
-                file.write(piece)
-
-
-@contextmanager
-def _new(target: Path) -> Iterator[BinaryIO]:
-    """Create a file, and delete it if writing fails."""
-    file = target.open("xb")
-    try:
-        with file:
-            yield file
-    except BaseException:
-        target.unlink(missing_ok=True)
-        raise

@@ -1,4 +1,4 @@
-"""`dpip ipfs`: IPFS content of the home, with the commands and options of Kubo's `ipfs`.
+"""`dpip ipfs`: IPFS content of the home, and the keys of its published indexes.
 
 Works with or without a running node.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.features.published.commands.ipfs import add, cars, keys, names, show
+from dpip.features.published.commands.ipfs import add, cars, keys, show
 from dpip.store.content_store import with_file_errors
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the commands."""
     actions = parser.add_subparsers(required=True, metavar="COMMAND")
-    for part in (add, show, cars, keys, names):
+    for part in (add, show, cars, keys):
         part.declare(actions)
 
 

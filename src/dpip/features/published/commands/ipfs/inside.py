@@ -7,7 +7,6 @@ flask-3.0.tar.gz/PATH                  the same for a stored archive, by its nam
 
 from __future__ import annotations
 
-import sys
 from typing import TYPE_CHECKING
 
 from dpip.cli.text import printable
@@ -64,11 +63,3 @@ def ls(args: argparse.Namespace, store: Blockstore, place: Place) -> None:
         name = entry.name + "/" * entry.is_directory
         value = {"Name": name, "Hash": "", "Size": entry.size}
         print_value(args, value, f"- {entry.size} {printable(name)}")
-
-
-def cat(store: Blockstore, place: Place, start: int, stop: int | None) -> None:
-    """Write a range of a file in an archive to standard output."""
-    at = 0
-    for piece in recipes.read_file(store, *place):
-        sys.stdout.buffer.write(piece[max(0, start - at) : stop and max(0, stop - at)])
-        at += len(piece)
