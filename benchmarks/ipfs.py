@@ -24,14 +24,13 @@ from tests.programs import directory as peers_directory
 
 from dpip.ipfs import car, ipns
 from dpip.ipfs.cid import CID
-from dpip.ipfs.disk.store import DiskBlockstore
+from dpip.ipfs.disk.store import Batch, DiskBlockstore
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.ipns.keystore import Keystore
 from dpip.ipfs.ipns.record_stores import DiskRecords
 from dpip.ipfs.unixfs import traverse
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.ipfs.unixfs.tree import Importer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -67,6 +66,15 @@ def hashed(path: Path, *, cid: bool) -> None:
     whole.hexdigest()
 
 
+def add(store: DiskBlockstore, path: Path) -> CID:
+    """Store a file as `dpip ipfs add` does."""
+    with path.open("rb") as file, Batch(store) as batch:
+        hasher = FileHasher(sink=batch.add)
+        while piece := file.read(MiB):
+            hasher.update(piece)
+        return hasher.finish().cid
+
+
 def imports(kubo: scratch.Kubo, work: Path) -> list[Row]:
     path = work / "file"
     flags = ["--chunker=size-1048576", "--max-file-links=1024"]
@@ -85,7 +93,7 @@ def imports(kubo: scratch.Kubo, work: Path) -> list[Row]:
     def stored() -> float:
         random_file(path, FILE)
         store = DiskBlockstore(work / "stored")
-        speed = FILE / MiB / timed(lambda: list(Importer(store).add(path)))
+        speed = FILE / MiB / timed(lambda: add(store, path))
         store.close()
         shutil.rmtree(work / "stored")
         return speed
@@ -99,29 +107,19 @@ def imports(kubo: scratch.Kubo, work: Path) -> list[Row]:
     ]
 
 
-def directories(kubo: scratch.Kubo, work: Path) -> list[Row]:
-    tree = work / "tree"
-    tree.mkdir()
-    for number in range(FILES):
-        (tree / f"file-{number:05}.txt").write_bytes(os.urandom(200))
+def directories(_: scratch.Kubo, work: Path) -> list[Row]:
     store = DiskBlockstore(work / "tree-store")
-    roots = []
-
-    def ours() -> float:
-        store.delete([])
-        seconds = timed(lambda: roots.extend(list(Importer(store).add(tree))[-1:]))
-        return FILES / seconds
-
-    mine = ours()
-    theirs = FILES / timed(lambda: kubo.run(*ADD, "-r", str(tree)))
-    root = roots[0].link
+    tree = Directory(store)
+    for number in range(FILES):
+        tree.set(f"file-{number:05}.txt", CID.of(b"%d" % number), 200)
+    root = tree.write()
     numbers = iter(range(0, FILES, 50))
 
     def change(number: int, *, remove: bool) -> float:
         name = f"file-{number:05}.txt"
 
         def work_() -> None:
-            directory = Directory.load(store, root.cid, tsize=root.tsize)
+            directory = Directory(store, root.cid)
             if remove:
                 directory.remove(name)
             else:
@@ -135,9 +133,8 @@ def directories(kubo: scratch.Kubo, work: Path) -> list[Row]:
     )
     store.close()
     return [
-        Row(f"{FILES:,} files of 200 B added", mine, theirs, "files/s", "ipfs add -r", "≥ 1.0"),
-        Row("one entry of them replaced, on disk", replaced, 10, "ms", "allowed", "≤ 1"),
-        Row("one entry of them removed, on disk", removed, 10, "ms", "allowed", "≤ 1"),
+        Row(f"one of {FILES:,} entries replaced, on disk", replaced, 10, "ms", "allowed", "≤ 1"),
+        Row("one of them removed", removed, replaced, "ms", "replaced"),
     ]
 
 
@@ -171,7 +168,7 @@ def gateway(kubo: scratch.Kubo, work: Path) -> list[Row]:
     cids = {}
     for name, size in (("small", 2000), ("large", 64 * MiB)):
         random_file(work / name, size)
-        cids[name] = str([*Importer(store).add(work / name)][-1].link.cid)
+        cids[name] = str(add(store, work / name))
         blocks = traverse.walk(store, CID.parse(cids[name]))
         stream = b"".join(car.write([CID.parse(cids[name])], blocks))
         kubo.rpc("dag/import", body=stream, pin_roots=False)

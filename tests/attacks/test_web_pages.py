@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from tests.features.published.test_ipfs_content import RECORD
+from tests.ipfs.trees import add_to_home
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
@@ -164,8 +165,7 @@ def test_content_cannot_act_in_the_origin_of_the_node(running: AnyNode, tmp_path
     inline = base64.b32encode(bytes([1, 0x55, 0, len(script)]) + script).decode().lower()
     for name in ("index.html", "picture.svg"):
         (tmp_path / name).write_bytes(script)
-    added = dpip("ipfs", "add", "-rQ", str(tmp_path), DPIP_HOME=str(running.home))
-    stored = f"/ipfs/{added.stdout.strip()}"
+    stored = f"/ipfs/{add_to_home(running.home, tmp_path)}"
     answers = {
         f"/ipfs/b{inline.rstrip('=')}": 200,
         f"{stored}/": 200,

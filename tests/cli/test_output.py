@@ -103,11 +103,11 @@ def test_long_work_says_how_much_is_left(
         record = ArchiveRecord(archive.sha256, NAME, archive.size, None, "x", 1.0)
         catalog.put_archive(record).result()
     (folder := tmp_path / "folder").mkdir()
-    for name, size in (("a", 3), ("b", 4), (".hidden", 5)):
+    for name, size in (("a", 3), ("b", 4)):
         (folder / name).write_bytes(bytes(size))
     backup = str(tmp_path / "backup.tar")
     for words in (
-        ("ipfs", "add", "--pin=false", "-r", str(folder)),
+        ("ipfs", "add", str(folder / "a"), str(folder / "b")),
         ("store", "verify"),
         ("store", "gc", "--grace", "0"),
         ("ipfs", "key", "gen", "main"),
@@ -116,7 +116,7 @@ def test_long_work_says_how_much_is_left(
         ("node", "restore", backup, "--home", str(tmp_path / "restored")),
     ):
         assert main(list(words)) == 0, words
-    assert shown["adding"] == [(7, 3, "folder/a"), (7, 7, "folder/b")]
+    assert shown["adding"] == [(7, 3, "a"), (7, 7, "b")]
     assert shown["verifying"] == [(1, 1, NAME)]
     assert shown["verifying blocks"][-1][0] == shown["verifying blocks"][-1][1] > 0
     assert {name for _, _, name in shown["collecting garbage"]} == {"pins", NAME, "blocks"}

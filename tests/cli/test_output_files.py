@@ -149,7 +149,7 @@ def test_backup_does_not_write_to_an_existing_temporary_file(tmp_path: Path) -> 
 
 def test_content_and_cars_are_written_to_pipes(tmp_path: Path) -> None:
     (tmp_path / "a.txt").write_text("hi")
-    cid = dpip("ipfs", "add", "-Q", str(tmp_path / "a.txt")).stdout.strip()
+    cid = dpip("ipfs", "add", "-q", str(tmp_path / "a.txt")).stdout.strip()
     assert dpip_process("ipfs", "cat", cid).stdout == "hi"
     (tmp_path / "link").symlink_to("all.car")
     assert dpip("ipfs", "car", "export", cid, "-o", str(tmp_path / "link")).returncode == 0

@@ -35,8 +35,7 @@ from dpip.ipfs.recipes import exporter, importer, plan
 from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs import nodes as unixfs
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.ipfs.unixfs.profiles import profile
+from dpip.ipfs.unixfs.importer import FileHasher, Profile
 
 if sys.platform == "win32":
     import psutil
@@ -62,10 +61,10 @@ class Reader:
 def readers() -> list[Reader]:
     """Return all parsers with valid samples."""
     store = MemoryBlockstore()
-    hasher = FileHasher(profile(chunker="size-100", max_links=3), lambda block: store.put([block]))
+    hasher = FileHasher(Profile(chunker="size-100", max_links=3), lambda block: store.put([block]))
     hasher.update(bytes(range(256)) * 8)
     hasher.finish()
-    directory = Directory(store, profile(chunker="size-100"))
+    directory = Directory(store)
     for number in range(40):
         directory.set(f"entry-{number}", CID.of(b"%d" % number), 5)
     directory.write()
@@ -88,7 +87,6 @@ def readers() -> list[Reader]:
         Reader("cid", [some[0].cid.raw, CID.parse("bafkqaaa").raw], CID.from_bytes),
         Reader("multibase", [b"bafkqaaa", b"zabc", b"k51q", b"uAQID"], _multibase),
         Reader("dag-pb", nodes, dagpb.decode),
-        Reader("dag-pb sizes", nodes, lambda b: list(dagpb.measured(b))),
         Reader("unixfs", nodes, lambda b: unixfs.read(CID.of(b, DAG_PB), b)),
         Reader("dag-cbor", [cbor], dagcbor.decode),
         Reader("dag-json", [b'{"a":[1,{"/":"bafkqaaa"}],"b":null}'], dag.read_json),

@@ -6,12 +6,7 @@ from hypothesis import strategies as st
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
 from dpip.ipfs.unixfs.traverse import changed_entries
-
-SMALL = UNIXFS_V1_2025.__class__(
-    "small", 1, "size-1024", raw_leaves=True, max_links=4, hamt_threshold=300
-)
 
 
 class Counting(MemoryBlockstore):
@@ -25,7 +20,7 @@ class Counting(MemoryBlockstore):
 
 
 def written(store: MemoryBlockstore, entries: dict[str, int]) -> CID:
-    directory = Directory(store, SMALL)
+    directory = Directory(store, max_plain=300)
     for name, value in entries.items():
         directory.set(name, CID.of(str(value).encode()), 1)
     return directory.write().cid

@@ -29,9 +29,7 @@ def cuts(chosen: Chunker, data: bytes, step: int) -> list[int]:
     return [len(chunk) for chunk in chunks]
 
 
-@pytest.mark.parametrize(
-    "text", ["size-1000", "rabin-16-64-128", "fastcdc-1024", "buzhash", "rabin"]
-)
+@pytest.mark.parametrize("text", ["size-1000", "rabin-16-64-128", "fastcdc-1024", "rabin"])
 def test_chunks_do_not_depend_on_read_size(text: str) -> None:
     data = noise(700_000)
     chosen = chunker(text)
@@ -66,14 +64,6 @@ def test_rabin_in_c_equals_python(data: bytes, low: int, more: int, most: int) -
         assert native.rabin(*args) == rolling.rabin(*args)
 
 
-@pytest.mark.parametrize("size", [0, 1, 131_071, 131_072, 131_073, 400_000, 600_000])
-@pytest.mark.parametrize("seed", [b"a", b"b", b"zero"])
-def test_buzhash_in_c_equals_python(size: int, seed: bytes) -> None:
-    native = pytest.importorskip("dpip.ipfs._rolling")
-    data = bytes(size) if seed == b"zero" else noise(size, seed)
-    assert native.buzhash(data, 0) == rolling.buzhash(data, 0)
-
-
 @given(st.binary(max_size=100))
 def test_murmur3_in_c_equals_python(data: bytes) -> None:
     assert pytest.importorskip("dpip.ipfs._rolling").murmur3(data) == rolling.murmur3(data)
@@ -87,17 +77,12 @@ def test_murmur3_known_values(data: bytes, expected: int) -> None:
     assert rolling.murmur3(data) == expected
 
 
-def test_buzhash_table_is_complete() -> None:
-    words = "".join(f"{word:#x}\n" for word in rolling.BUZ_WORDS)
-    assert hashlib.sha256(words.encode()).hexdigest().startswith("f5d321e793044ae0")
-
-
 @pytest.mark.parametrize(
     "text",
     [
         *("", "size", "size-0", "size-2096897", "size--1", "size-1e3", "size-\u0663", "gear"),
         *("rabin-15-20-30", "rabin-20-20-30", "rabin-1-2", "rabin-16-64-9999999"),
-        *("buzhash-1", "fastcdc-1"),
+        *("buzhash", "fastcdc-1"),
     ],
 )
 def test_refuses(text: str) -> None:

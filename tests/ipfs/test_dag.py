@@ -8,29 +8,26 @@ from dpip.ipfs.cid import CID, DAG_CBOR, DAG_JSON
 from dpip.ipfs.codecs import dagcbor
 from dpip.ipfs.errors import InvalidBlock, InvalidPath, LimitExceeded, NoLink, NotFound
 from dpip.ipfs.unixfs import dag
-from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs.unixfs.directory import MAX_PLAIN, Directory
 
-SHARDED = UNIXFS_V1_2025.__class__("s", 1, "size-9", raw_leaves=True, max_links=9, hamt_threshold=0)
 HELLO = CID.of(b"hello")
 
 
-def tree(profile: object = UNIXFS_V1_2025) -> tuple[MemoryBlockstore, CID]:
-    """Return /sub/hello in directories of that profile."""
-    assert isinstance(profile, type(UNIXFS_V1_2025))
+def tree(max_plain: int = MAX_PLAIN) -> tuple[MemoryBlockstore, CID]:
+    """Return /sub/hello in directories that are sharded above that size."""
     store = MemoryBlockstore([Block(HELLO, b"hello")])
-    sub = Directory(store, profile)
+    sub = Directory(store, max_plain=max_plain)
     sub.set("hello", HELLO, 5)
     sub.set("other", CID.of(b"missing"), 7)
     below = sub.write()
-    top = Directory(store, profile)
+    top = Directory(store, max_plain=max_plain)
     top.set("sub", below.cid, below.tsize)
     return store, top.write().cid
 
 
-@pytest.mark.parametrize("profile", [UNIXFS_V1_2025, SHARDED])
-def test_paths_go_through_directories(profile: object) -> None:
-    store, root = tree(profile)
+@pytest.mark.parametrize("max_plain", [MAX_PLAIN, 0])
+def test_paths_go_through_directories(max_plain: int) -> None:
+    store, root = tree(max_plain)
     found = dag.resolve(store, root, ["sub", "hello"])
     assert found.cid == HELLO
     assert len(found.roots) == 3

@@ -5,6 +5,7 @@ import hashlib
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.ipfs.trees import add_wrapped
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
@@ -12,18 +13,18 @@ from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.codecs.dagpb import Link, PBNode
 from dpip.ipfs.errors import InvalidBlock, InvalidPath, NotFound
 from dpip.ipfs.unixfs import dag, files, nodes
-from dpip.ipfs.unixfs.importer import FileHasher, UnixfsFile
-from dpip.ipfs.unixfs.profiles import profile
+from dpip.ipfs.unixfs.importer import FileHasher, Profile
 
 DATA = hashlib.shake_128(b"file").digest(1000)
 
 
-def stored(data: bytes, *, raw: bool) -> tuple[MemoryBlockstore, UnixfsFile]:
+def stored(data: bytes, *, raw: bool) -> tuple[MemoryBlockstore, CID]:
     store = MemoryBlockstore()
-    chosen = profile(chunker="size-16", max_links=3, raw_leaves=raw)
-    hasher = FileHasher(chosen, lambda block: store.put([block]))
+    if not raw:
+        return store, add_wrapped(store, data, 16, 3).cid
+    hasher = FileHasher(Profile("size-16", max_links=3), lambda block: store.put([block]))
     hasher.update(data)
-    return store, hasher.finish()
+    return store, hasher.finish().cid
 
 
 class Counting(MemoryBlockstore):
@@ -38,25 +39,25 @@ class Counting(MemoryBlockstore):
 
 @given(st.integers(0, 1000), st.integers(0, 1100), st.none() | st.integers(0, 1100), st.booleans())
 def test_any_range_of_any_file(size: int, start: int, stop: int | None, raw: bool) -> None:
-    store, file = stored(DATA[:size], raw=raw)
-    assert files.size(store, file.cid) == size
-    assert b"".join(files.read(store, file.cid, start, stop)) == DATA[:size][start:stop]
+    store, cid = stored(DATA[:size], raw=raw)
+    assert files.size(store, cid) == size
+    assert b"".join(files.read(store, cid, start, stop)) == DATA[:size][start:stop]
 
 
 @pytest.mark.parametrize("raw", [True, False])
 def test_a_range_reads_only_its_path(raw: bool) -> None:
-    full, file = stored(DATA, raw=raw)
+    full, cid = stored(DATA, raw=raw)
     store = Counting(
         Block(CID.v1(0x55, key), full.get(CID.v1(0x55, key))) for key in full.multihashes()
     )
-    assert b"".join(files.read(store, file.cid, 500, 501)) == DATA[500:501]
+    assert b"".join(files.read(store, cid, 500, 501)) == DATA[500:501]
     assert store.reads <= 6
 
 
 def test_extents_of_raw_leaves_are_found_without_reading_them() -> None:
-    store, file = stored(DATA, raw=True)
-    store.delete(leaf.cid for leaf in file.leaves)
-    found = list(files.extents(store, file.cid, 10, 40))
+    store, cid = stored(DATA, raw=True)
+    store.delete(CID.of(DATA[at : at + 16]) for at in range(0, len(DATA), 16))
+    found = list(files.extents(store, cid, 10, 40))
     assert [(extent.offset, extent.length) for extent in found] == [(10, 6), (0, 16), (0, 8)]
     with pytest.raises(NotFound):
         files.content(store, found[0])

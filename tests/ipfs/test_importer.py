@@ -11,8 +11,7 @@ from tests.waiting import until
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, verify
-from dpip.ipfs.unixfs.importer import FileHasher, UnixfsFile
-from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015, UNIXFS_V1_2025, Profile, profile
+from dpip.ipfs.unixfs.importer import UNIXFS_V1_2025, FileHasher, Profile, UnixfsFile
 
 HELLO = b"hello world"
 
@@ -30,19 +29,17 @@ def add(
     ("data", "chosen", "cid"),
     [
         (HELLO, UNIXFS_V1_2025, "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e"),
-        (HELLO, UNIXFS_V0_2015, "Qmf412jQZiuVUtdgnB36FXFX7xg5V6KEbSJ4dpQuhkLyfD"),
         (b"", UNIXFS_V1_2025, "bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku"),
-        (b"", UNIXFS_V0_2015, "QmbFMke1KXqnYyBBWxB74N4c5SBnJMVAiMNRcGu6x1AwQH"),
     ],
 )
 def test_small_files(data: bytes, chosen: Profile, cid: str) -> None:
     assert str(add(data, chosen).cid) == cid
 
 
-@given(st.integers(0, 300), st.integers(1, 64), st.integers(2, 5), st.booleans())
-def test_dag_does_not_depend_on_read_size(size: int, step: int, width: int, raw: bool) -> None:
+@given(st.integers(0, 300), st.integers(1, 64), st.integers(2, 5))
+def test_dag_does_not_depend_on_read_size(size: int, step: int, width: int) -> None:
     data = bytes(n * 7 % 251 for n in range(size))
-    chosen = profile(chunker="size-16", max_links=width, raw_leaves=raw)
+    chosen = Profile(chunker="size-16", max_links=width)
     store = MemoryBlockstore()
     file = add(data, chosen, step, store)
     assert file.cid == add(data, chosen, 1000).cid
@@ -55,7 +52,7 @@ def test_dag_does_not_depend_on_read_size(size: int, step: int, width: int, raw:
 
 def test_sink_gets_leaves_in_order_and_parents_last() -> None:
     seen: list[Block] = []
-    hasher = FileHasher(profile(chunker="size-4"), seen.append)
+    hasher = FileHasher(Profile(chunker="size-4"), seen.append)
     hasher.update(b"abcdefghij")
     file = hasher.finish()
     assert [block.data for block in seen[:3]] == [b"abcd", b"efgh", b"ij"]

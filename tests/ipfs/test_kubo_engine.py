@@ -17,8 +17,7 @@ from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound, Unavailable
 from dpip.ipfs.kubo.engine import Holdings, KuboEngine
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs.unixfs.importer import UNIXFS_V1_2025, FileHasher
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.ipfs.wrappers import BlockstoreWrapper
 

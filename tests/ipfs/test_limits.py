@@ -92,10 +92,10 @@ def test_two_names_with_one_hash_are_refused(
     store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hamt, "hash_name", lambda name: 7)
-    shard = hamt.Shard()
-    shard.set(loader(store), dagpb.Link(LEAF, "one", 1))
+    shard = hamt.Shard(loader(store))
+    shard.set(dagpb.Link(LEAF, "one", 1))
     with pytest.raises(LimitExceeded):
-        shard.set(loader(store), dagpb.Link(LEAF, "other", 1))
+        shard.set(dagpb.Link(LEAF, "other", 1))
 
 
 @pytest.mark.parametrize("fanout", [0, 3, 2048, 1 << 40])
@@ -112,4 +112,4 @@ def test_many_links_use_proportional_memory(store: MemoryBlockstore) -> None:
     data = nodes.Data(nodes.Kind.FILE, filesize=40_000, blocksizes=(1,) * 40_000)
     cid = node(store, data, *links)
     assert b"".join(files.read(store, cid)) == b"x" * 40_000
-    assert len(store.get(cid)) < dagpb.MAX_BLOCK
+    assert len(store.get(cid)) < 2 * 2**20

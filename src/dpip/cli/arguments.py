@@ -43,19 +43,6 @@ class Parser(argparse.ArgumentParser):
         self.register("action", "parsers", _Commands)
         self.add_argument("-h", "--help", action="help", help="Show this help and exit")
 
-    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Parse the arguments. As in Kubo, a flag takes true or false only after `=`."""
-        flags = {
-            name
-            for action in self._actions
-            if action.nargs == "?" and action.const is True
-            for name in action.option_strings
-        }
-        if flags and args:
-            end = args.index("--") if "--" in args else len(args)
-            args = [f"{word}=true" if word in flags else word for word in args[:end]] + args[end:]
-        return super().parse_known_args(args, namespace)
-
     def error(self, message: str) -> NoReturn:
         """Print the usage and the error, and exit with 2."""
         if found := _INVALID_CHOICE.search(message):

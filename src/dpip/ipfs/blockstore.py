@@ -7,13 +7,14 @@ using an event loop. Implementations are thread-safe.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol
 
 from .errors import NotFound
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator
 
     from .cid import CID
 
@@ -24,6 +25,10 @@ class Block:
 
     cid: CID
     data: bytes
+
+
+Sink = Callable[[Block], None]
+"""Takes the blocks that are being made, such as the `add` of a batch."""
 
 
 class Blockstore(Protocol):
@@ -65,15 +70,6 @@ class Blockstore(Protocol):
 
     def multihashes(self) -> Iterator[bytes]:
         """Iterate over the multihashes of all blocks."""
-        ...
-
-
-@runtime_checkable
-class SupportsSizes(Protocol):
-    """A block store that can return the sizes of many blocks in one call."""
-
-    def sizes(self, cids: Sequence[CID]) -> list[int]:
-        """Return the lengths in bytes. Raises NotFound if a block is missing."""
         ...
 
 

@@ -60,7 +60,7 @@ class CID:
         return cls((_V1_PREFIX.get(codec) or b"\x01" + varint.encode(codec)) + multihash)
 
     @classmethod
-    def of(cls, data: bytes, codec: int = RAW, hash_code: int = SHA2_256) -> CID:
+    def of(cls, data: bytes | memoryview, codec: int = RAW, hash_code: int = SHA2_256) -> CID:
         """Hash `data` and return its CIDv1."""
         return cls.v1(codec, multihash_of(data, hash_code))
 
@@ -163,7 +163,7 @@ def _v1_end(data: bytes, at: int) -> int:
     return at + length
 
 
-def multihash_of(data: bytes, hash_code: int = SHA2_256) -> bytes:
+def multihash_of(data: bytes | memoryview, hash_code: int = SHA2_256) -> bytes:
     """Return the multihash of `data`. Raises InvalidCid if the hash function is not supported."""
     if hash_code == SHA2_256:
         return _SHA256_PREFIX + hashlib.sha256(data).digest()

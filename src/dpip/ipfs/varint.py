@@ -26,11 +26,6 @@ def encode(number: int) -> bytes:
     return bytes(out)
 
 
-def length(number: int) -> int:
-    """Return the length of the encoded number in bytes."""
-    return 1 if number < 0x80 else (number.bit_length() + 6) // 7
-
-
 def decode(data: bytes | memoryview, at: int = 0) -> tuple[int, int]:
     """Decode the number at offset `at`; return it and the offset after it.
 

@@ -92,7 +92,7 @@ async def test_a_followed_index_cannot_link_to_a_private_file(office: Office) ->
             f.filename: tree.PublishedFile(cid, 1) for f, cid in zip(baits, roots, strict=True)
         }
         link = tree.write_project(archives.store, Project("bait", baits), links)
-        directory = Directory(archives.store, tree.PROFILE)
+        directory = Directory(archives.store)
         directory.set("bait", link.cid, link.tsize)
         root = directory.write().cid
     node = office.node("laptop", followed_indexes=(str(root),), private_readers=())

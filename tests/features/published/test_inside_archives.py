@@ -13,6 +13,9 @@ from tests.simple.fixture_index import _tar_bytes, noise, zip_bytes
 
 from dpip import settings
 from dpip.cli import main
+from dpip.ipfs import CID
+from dpip.ipfs.unixfs import Link
+from dpip.ipfs.unixfs.directory import write_directory
 from dpip.store.content_store import opened
 
 Run = Callable[..., bytes]
@@ -33,12 +36,14 @@ def run(capfdbinary: pytest.CaptureFixture[bytes]) -> Run:
 
 def add(run: Run, path: Path, content: bytes, *options: str) -> str:
     path.write_bytes(content)
-    return run("add", "-Q", *options, path).decode().strip()
+    return run("add", "-q", *options, path).decode().strip()
 
 
 @pytest.mark.parametrize("name", KINDS)
 def test_an_archive_is_a_tree(name: str, run: Run, tmp_path: Path) -> None:
-    root = add(run, tmp_path / name, KINDS[name](MEMBERS), "-w", "--trickle")
+    file = CID.parse(add(run, tmp_path / name, KINDS[name](MEMBERS), "--trickle"))
+    with opened(settings.load().home) as archives:
+        root = write_directory([Link(file, name)], lambda block: archives.store.put([block])).cid
     archive = f"/ipfs/{root}/{name}"
     assert run("ls", f"{archive}/") == b"- 5 README\n- 2500010 lamp/\n"
     assert run("ls", f"ipfs://{root}/{name}/") == run("ls", f"{root}/{name}/")

@@ -31,55 +31,39 @@ def run(capfdbinary: pytest.CaptureFixture[bytes]) -> Run:
 
 
 @pytest.fixture
-def files(tmp_path: Path) -> Path:
-    (tmp_path / "files" / "sub").mkdir(parents=True)
-    (tmp_path / "files" / "a.txt").write_bytes(b"hi\n")
-    (tmp_path / "files" / "sub" / "big").write_bytes(bytes(range(256)) * 10_000)
-    (tmp_path / "files" / "sub" / "link").symlink_to("big")
-    (tmp_path / "files" / ".hidden").write_bytes(b"hidden")
-    return tmp_path / "files"
+def big(tmp_path: Path) -> Path:
+    (tmp_path / "big").write_text("0123456789" * 256_000)
+    return tmp_path / "big"
 
 
-def test_flags_take_a_value_only_after_an_equals_sign(run: Run, files: Path) -> None:
-    add = "add", "-Q", "--profile=unixfs-v0-2015", "--pin"
-    assert run(*add, files / "a.txt").startswith("Qm")
-    assert run(*add, "--raw-leaves", files / "a.txt").startswith("bafk")
-    assert run(*add, "--raw-leaves=false", files / "a.txt").startswith("Qm")
+def test_added_files_can_be_read(run: Run, big: Path, tmp_path: Path) -> None:
+    (tmp_path / "a.txt").write_bytes(b"hi\n")
+    added = [line.split() for line in run("add", tmp_path / "a.txt", big).splitlines()]
+    assert [name for _, _, name in added] == ["a.txt", "big"]
+    assert run("cat", added[0][1]) == "hi"
+    assert run("cat", f"/ipfs/{added[1][1]}") == big.read_text()
+    assert len(run("ls", added[1][1]).splitlines()) == 3
+    assert "is a directory" in run("add", tmp_path, code=2)
 
 
-def test_added_files_can_be_read(run: Run, files: Path) -> None:
-    root = run("add", "-r", "-Q", files)
-    assert run("cat", f"{root}/a.txt") == "hi"
-    assert [line.split()[2] for line in run("ls", root).splitlines()] == ["a.txt", "sub"]
-
-
-def test_only_hash_stores_nothing(run: Run, files: Path) -> None:
-    cid = run("add", "-n", "-Q", files / "a.txt")
-    assert "no block" in run("cat", cid, code=1)
-    assert run("add", "-Q", files / "a.txt") == cid
-
-
-def test_cids_are_kubos(run: Run, files: Path, tmp_path: Path) -> None:
+def test_cids_are_kubos(run: Run, big: Path, tmp_path: Path) -> None:
     kubo = scratch.create(programs.require("kubo"), tmp_path / "repo")
-    for words in (
-        ["--cid-version=1", "--chunker=size-1000", "--raw-leaves=false", "--max-file-links=174"],
-        ["--cid-version=0", "--chunker=rabin", "--max-file-links=174"],
-        ["--cid-version=1", "--chunker=buzhash", "--raw-leaves", "--max-file-links=10", "-w"],
-        ["--cid-version=1", "--chunker=size-262144", "--max-file-links=174", "-H"],
-    ):
-        theirs = kubo.run("add", "-r", "-n", "-Q", *words, str(files)).decode().strip()
-        assert run("add", "-r", "-n", "-Q", *words, files) == theirs
+    kubo.run("config", "profile", "apply", "unixfs-v1-2025")
+    small = "--chunker=size-1000"
+    for words in ([], [small], ["--chunker=rabin"], [small, "--trickle"]):
+        theirs = kubo.run("add", "-n", "-Q", *words, str(big)).decode().strip()
+        assert run("add", "-q", *words, big) == theirs
 
 
 def test_cars_carry_content_to_another_home(
-    run: Run, files: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run: Run, big: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    root = run("add", "-r", "-Q", files)
+    root = run("add", "-q", big)
     run("car", "export", root, "-o", tmp_path / "all.car")
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "other"))
-    assert "no block" in run("cat", f"{root}/a.txt", code=1)
+    assert "no block" in run("cat", root, code=1)
     assert run("car", "import", tmp_path / "all.car") == root
-    assert run("cat", f"{root}/a.txt") == "hi"
+    assert run("cat", root) == big.read_text()
     (tmp_path / "bad.car").write_bytes((tmp_path / "all.car").read_bytes()[:-1])
     assert "CAR" in run("car", "import", tmp_path / "bad.car", code=1)
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.ipfs.conformance.archive_store import put
-from tests.ipfs.trees import has_all
+from tests.ipfs.trees import add_to_home, has_all
 from tests.node.nodes import dpip, node
 
 from dpip.features.published.content_routing import own_provider
@@ -76,8 +76,9 @@ def test_a_node_serves_what_the_command_adds(tmp_path: Path) -> None:
     (tmp_path / "files" / "big").write_bytes(big)
     (tmp_path / "files" / "index.html").write_bytes(b"<p>hello")
     with node(home, "--offline") as running:
-        added = dpip("ipfs", "add", "-r", "-Q", str(tmp_path / "files"), DPIP_HOME=str(home))
-        cid = added.stdout.strip()
+        added = dpip("ipfs", "add", "-q", str(tmp_path / "files" / "big"), DPIP_HOME=str(home))
+        assert ask(running.url, f"/ipfs/{added.stdout.strip()}") == (200, big)
+        cid = add_to_home(home, tmp_path / "files")
         assert ask(running.url, f"/ipfs/{cid}/big") == (200, big)
         assert ask(running.url, f"/ipfs/{cid}/big", Range="bytes=5-999999")[1] == big[5:1_000_000]
         assert ask(running.url, f"/ipfs/{cid}/") == (200, b"<p>hello")

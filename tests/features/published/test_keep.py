@@ -9,7 +9,7 @@ import pytest
 from tests.simple.fixture_index import wheel
 
 from dpip.features.published.keep import Keeper, fetch_dag
-from dpip.features.published.tree import PROFILE, PublishedFile, put_file, write_project
+from dpip.features.published.tree import PublishedFile, put_file, write_project
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.disk.archives import PIN
@@ -49,7 +49,7 @@ def stored(archives: Archives) -> Archive:
 def index(store: MemoryBlockstore, version: str, archive: CID, others: int = 0) -> CID:
     file = File(DEMO.filename, "", {"sha256": DEMO.sha256})
     published = {DEMO.filename: PublishedFile(archive, 1, DEMO.metadata)}
-    directory, other = Directory(store, PROFILE), put_file(store, b"other")
+    directory, other = Directory(store), put_file(store, b"other")
     link = write_project(store, Project("demo", (file,), (version,)), published)
     directory.set("demo", link.cid, link.tsize)
     for number in range(others):

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.ipfs.trees import write_tree
+from tests.ipfs.trees import add_tree, write_tree
 from tests.simple.fixture_index import Archive, noise, sdist, wheel
 from tests.timeouts import patient
 
@@ -43,9 +43,7 @@ from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.unixfs import dag, files
-from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
 from dpip.ipfs.unixfs.traverse import walk
-from dpip.ipfs.unixfs.tree import Importer
 from dpip.simple.model import File, Project
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import Routes
@@ -283,8 +281,7 @@ def chunked_anew(tmp_path: Path, change: Callable[[Path], object]) -> CID:
         write_tree(ArchiveBlockstore(archives), root, tmp_path / "tree")
     change(tmp_path / "tree")
     store = MemoryBlockstore()
-    *_, added = Importer(store, UNIXFS_V0_2015).add(tmp_path / "tree")
-    root = added.link.cid
+    root = add_tree(store, tmp_path / "tree").cid
     (tmp_path / "other.car").write_bytes(b"".join(car.write([root], walk(store, root))))
     return root
 

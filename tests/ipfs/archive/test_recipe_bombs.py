@@ -11,7 +11,7 @@ from tests.ipfs.archive.made import stop_tracing
 
 from dpip.ipfs.archive import spool
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
-from dpip.ipfs.cid import CID
+from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.recipes import content, plan, recipe
@@ -36,7 +36,7 @@ class Bomb:
 
     def node(self, data: bytes, *links: dagpb.Link) -> dagpb.Link:
         block = dagpb.encode(dagpb.PBNode(links, data))
-        cid = dagpb.cid_of(block)
+        cid = CID.of(block, DAG_PB)
         self.store.put([Block(cid, block)])
         return dagpb.Link(cid, "", len(block))
 

@@ -6,8 +6,8 @@ from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.conftest import Adder, Clock
 
 from dpip.ipfs.blockstore import Block
-from dpip.ipfs.cid import CID
-from dpip.ipfs.codecs.dagpb import Link, PBNode, cid_of, encode
+from dpip.ipfs.cid import CID, DAG_PB
+from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.garbage import ReachableBlocks, collect
@@ -19,8 +19,8 @@ from dpip.ipfs.unixfs.nodes import DIRECTORY
 def directory(store: DiskBlockstore, *children: CID) -> CID:
     links = tuple(Link(cid, f"child-{n}") for n, cid in enumerate(children))
     data = encode(PBNode(links, DIRECTORY))
-    store.put([Block(cid_of(data), data)])
-    return cid_of(data)
+    store.put([Block(CID.of(data, DAG_PB), data)])
+    return CID.of(data, DAG_PB)
 
 
 def test_unpinned_blocks_are_removed(disk: DiskBlockstore, clock: Clock) -> None:

@@ -19,8 +19,7 @@ from dpip.ipfs.gateway.server import GatewayServer
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.unixfs import nodes
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.ipfs.unixfs.profiles import profile
+from dpip.ipfs.unixfs.importer import FileHasher, Profile
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping
@@ -29,7 +28,7 @@ NOW = 1_800_000_000 * ipns.SECOND
 KEY = PrivateKey.from_seed(bytes(32))
 NAME = KEY.name.encode("k")
 LONG = hashlib.shake_128(b"long").digest(5000)
-CHUNKED = profile(chunker="size-1000", max_links=3)
+CHUNKED = Profile(chunker="size-1000", max_links=3)
 ABSENT = str(CID.of(b"absent"))
 
 

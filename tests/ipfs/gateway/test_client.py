@@ -24,8 +24,7 @@ from dpip.ipfs.errors import (
 )
 from dpip.ipfs.remote.gateways import MAX_BLOCK, DirectHttp, GatewayBlockstore, GatewayClient
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs.unixfs.importer import UNIXFS_V1_2025, FileHasher
 
 
 class Scripted:

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.system.databases import DatabaseFormat
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published import tree
-from dpip.features.published.tree import PAGE, PROFILE, PublishedFile, RootPage, write_project
+from dpip.features.published.tree import PAGE, PublishedFile, RootPage, write_project
 from dpip.home import PUBLISHED_INDEX_FORMAT
 from dpip.ipfs import CID, RAW, BufferedBlockstore, ipns, unixfs
 from dpip.ipfs.unixfs import Directory, named_links
@@ -192,7 +192,7 @@ class Publisher:
 
     def _step(self, changes: Iterator[ProjectChange], cursor: Callable[[], str] | None) -> bool:
         """Process a batch of changes; return whether there may be more."""
-        taken, part = 0, Directory(self._blocks, PROFILE)
+        taken, part = 0, Directory(self._blocks)
         for change in islice(changes, STEP):
             taken += 1
             link = self._add_change(change)
@@ -237,24 +237,19 @@ class Publisher:
         return self._sign(root, now, self._next_sequence(now, above))
 
     def _write_root(self, before: CID | None) -> CID:
-        directory = Directory(self._blocks, PROFILE)
-        if before is not None:
-            directory = self._load(before)
+        directory = Directory(self._blocks, before)
         for number, (name, cid, tsize) in enumerate(self._database.execute(_BY_SLOTS), start=1):
             if cid is not None:
                 directory.set(name, CID(cid), tsize)
-            elif directory.get(name) is not None:
+            else:
                 directory.remove(name)
             if number % LOADED == 0:
-                directory = self._load(directory.write().cid)
+                directory = Directory(self._blocks, directory.write().cid)
         lines = RootPage(self._database, self._blocks)
         lines.update(name for (name,) in self._database.execute(_CAME_OR_WENT))
         page = lines.write()
         directory.set(PAGE, page.cid, page.tsize)
         return directory.write().cid
-
-    def _load(self, root: CID) -> Directory:
-        return Directory.load(self._blocks, root, PROFILE)
 
     def _flush_and_pin(self, root: CID) -> None:
         self._blocks.flush()
@@ -285,9 +280,6 @@ class Publisher:
     def _row(self, query: str) -> tuple[Any, ...]:
         row: tuple[Any, ...] = self._database.execute(query).fetchone()
         return row
-
-    def _rows(self, query: str, *values: str) -> list[tuple[Any, ...]]:
-        return self._database.execute(query, values).fetchall()
 
 
 def _slots(name: str) -> bytes:

@@ -95,7 +95,7 @@ def make_snapshot(
 
 
 def _write_index(store: Blockstore, archives: Archives, files: Collection[SnapshotFile]) -> CID:
-    directory = Directory(store, tree.PROFILE)
+    directory = Directory(store)
     for name, of_project in groupby(sorted(files), lambda file: file.project):
         listed, stored = zip(*(_listed(archives, file) for file in of_project), strict=True)
         page = Project(name, listed, versions_of(listed))

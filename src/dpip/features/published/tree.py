@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from dpip.ipfs import CID, Block
-from dpip.ipfs.unixfs import UNIXFS_V1_2025, Directory, FileHasher, Leaf, Link, hash_name, layout
+from dpip.ipfs.unixfs import Directory, FileHasher, Leaf, Link, hash_name, layout
 from dpip.simple.codecs import encode_html_entry, encode_html_page, encode_json_page
 from dpip.simple.model import ProjectEntry
 
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from dpip.simple.model import File, Project
 
 
-PROFILE = UNIXFS_V1_2025
 PAGE = "index.html"
 JSON_PAGE = "index.json"
 MAX_PAGE = 64 * 2**20
@@ -76,7 +75,7 @@ def _with_relative_url(file: File, stored: PublishedFile) -> File:
 def write_project(store: Blockstore, project: Project, stored: Mapping[str, PublishedFile]) -> Link:
     """Write a project's directory and return the link to it."""
     page = published_page(project, stored)
-    directory = Directory(store, PROFILE)
+    directory = Directory(store)
     _add(directory, store, PAGE, encode_html_page(page))
     _add(directory, store, JSON_PAGE, encode_json_page(page))
     for file in page.files:
@@ -95,7 +94,7 @@ def _add(directory: Directory, store: Blockstore, name: str, data: bytes) -> Non
 def put_file(store: Blockstore, data: bytes) -> Link:
     """Store a small file and return the link to it."""
     blocks: list[Block] = []
-    hasher = FileHasher(PROFILE, blocks.append)
+    hasher = FileHasher(sink=blocks.append)
     hasher.update(data)
     file = hasher.finish()
     store.put(blocks)
@@ -132,10 +131,10 @@ def root_page(store: Blockstore, lines: Sequence[PageLeaf]) -> Link:
     parts = [put_leaf(store, HEAD), *lines, put_leaf(store, TAIL)]
     leaves, at = [], 0
     for part in parts:
-        leaves.append(Leaf(part.cid, at, part.length, part.length))
+        leaves.append(Leaf(part.cid, at, part.length))
         at += part.length
     nodes: list[Block] = []
-    file = layout(leaves, PROFILE, nodes.append)
+    file = layout(leaves, sink=nodes.append)
     store.put(nodes)
     return Link(file.cid, "", file.tsize)
 

@@ -7,19 +7,11 @@ stable, so the unnamed links of a file keep their order.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from .. import varint
-from ..cid import CID, DAG_PB, SHA2_256, multihash_of
+from ..cid import CID
 from ..errors import InvalidBlock, InvalidCid
 from .protobuf import BYTES, VARINT, blob, fields
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-MAX_BLOCK = 2 * 2**20
-"""Maximum block size that IPFS implementations exchange, in bytes."""
-
 
 _COMMON_PREFIXES = frozenset({b"\x12\x20", b"\x01\x55\x12\x20", b"\x01\x70\x12\x20"})
 """Prefixes of most CIDs: CIDv0, and CIDv1 for raw and DAG-PB, with sha2-256."""
@@ -91,31 +83,6 @@ def decode(block: bytes) -> PBNode:
     return PBNode(tuple(links), data)
 
 
-def measured(block: bytes) -> Iterator[tuple[bytes, int, int]]:
-    """Yield (CID, length of the name, length of the Tsize) for each link of an encoded node.
-
-    Ten times as fast as `decode`, because it creates no objects. Raises InvalidBlock for links that
-    are not encoded as `encode_link` does.
-    """
-    at, end = 0, len(block)
-    try:
-        while at < end and block[at] == 0x12:
-            size, at = varint.decode_protobuf(block, at + 1)
-            stop = at + size
-            cid_at = at + 2
-            name_field = cid_at + block[at + 1]
-            name, name_at = block[name_field + 1], name_field + 2
-            if name >= 0x80:
-                name, name_at = varint.decode_protobuf(block, name_field + 1)
-            tsize = name_at + name + 1
-            if block[at] != 0x0A or block[name_field] != 0x12 or block[tsize - 1] != 0x18:
-                raise InvalidBlock("DAG-PB link in an unsupported form")
-            yield block[cid_at:name_field], name, stop - tsize
-            at = stop
-    except IndexError:
-        raise InvalidBlock("DAG-PB link is truncated") from None
-
-
 def _decode_common_link(body: bytes) -> Link | None:
     """Decode a link in the most common form without a general parser, or return None."""
     end = 2 + body[1] if len(body) > 2 else 0
@@ -160,15 +127,3 @@ def _link_cid(raw: bytes) -> CID:
         return CID.from_bytes(raw)
     except InvalidCid as error:
         raise InvalidBlock(f"DAG-PB link: {error}") from None
-
-
-def cid_of(block: bytes, version: int = 1) -> CID:
-    """Return the CID of an encoded node."""
-    multihash = multihash_of(block, SHA2_256)
-    return CID(multihash) if version == 0 else CID.v1(DAG_PB, multihash)
-
-
-def link_size(name: int, cid: int, tsize: int) -> int:
-    """Return the size of an encoded link for these lengths of name, CID and encoded Tsize."""
-    body = 3 + varint.length(name) + varint.length(cid) + name + cid + tsize
-    return 1 + varint.length(body) + body

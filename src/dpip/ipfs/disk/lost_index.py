@@ -102,7 +102,7 @@ def _leaves(store: DiskBlockstore, root: CID, size: int) -> list[Leaf]:
     while stack:
         cid, length = stack.pop()
         if cid.codec == RAW:
-            leaves.append(Leaf(cid, at, length, length))
+            leaves.append(Leaf(cid, at, length))
             at += length
             continue
         entry = nodes.read(cid, store.get(cid))

@@ -222,20 +222,6 @@ class DiskBlockstore:
             # failure undid this commit, the new pack would be deleted as a stray.
             self.index.sync()
 
-    def sizes(self, cids: Sequence[CID]) -> list[int]:
-        """Return the lengths of many blocks in bytes. Raises NotFound if one is missing."""
-        found: dict[bytes, int] = {}
-        # SQLite limits the number of parameters in a statement.
-        for at in range(0, len(cids), 500):
-            some = [cid.multihash for cid in cids[at : at + 500]]
-            marks = ",".join("?" * len(some))
-            rows = self.index.read(f"SELECT hash, size FROM blocks WHERE hash IN ({marks})", *some)
-            found.update(rows)
-        try:
-            return [found[cid.multihash] for cid in cids]
-        except KeyError:
-            raise NotFound("a block is missing") from None
-
     def _find(self, cid: CID) -> tuple[int, int, int]:
         """Return the frame of a block, its offset there, and its size."""
         row: tuple[int, int, int] | None = self.index.read_one(

@@ -7,24 +7,22 @@ MiB.
 
 from __future__ import annotations
 
-import hashlib
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ..blockstore import Block, MemoryBlockstore
-from ..cid import CID, DAG_PB, RAW, SHA2_256
+from ..cid import CID, RAW
+from ..codecs.dagpb import Link
 from ..errors import InvalidArchive, InvalidBlock
 from ..unixfs import hamt, nodes
-from ..unixfs.directory import Directory
-from ..unixfs.importer import Leaf, layout
+from ..unixfs.directory import write_directory
+from ..unixfs.importer import cut_file
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterator
 
-    from ..codecs import dagpb
+    from ..blockstore import Sink
     from ..unixfs.importer import UnixfsFile
 
-    Sink = Callable[[Block], None]
     Get = Callable[[CID], bytes]
 
 AVERAGE, FINE = 64 * 2**10, 8 * 2**10
@@ -40,27 +38,16 @@ def store(content: memoryview, sink: Sink, average: int = AVERAGE) -> UnixfsFile
     import pyfastcdc  # noqa: PLC0415 - slow, rarely needed
 
     if len(content) <= average // 4:
-        return store_cut(content, (slice(0, len(content)),), sink)
+        return cut_file(content, (slice(0, len(content)),), sink)
     cutter = pyfastcdc.FastCDC(average, min_size=average // 4, max_size=average * 4)
     cuts = (slice(one.offset, one.offset + one.length) for one in cutter.cut_buf(content))
-    return store_cut(content, cuts, sink)
+    return cut_file(content, cuts, sink)
 
 
 def store_fixed(content: memoryview, sink: Sink) -> UnixfsFile:
     """Store data as a file with chunks of 1 MiB."""
     starts = range(0, len(content), FIXED) or (0,)
-    return store_cut(content, (slice(at, min(at + FIXED, len(content))) for at in starts), sink)
-
-
-def store_cut(content: memoryview, cuts: Iterable[slice], sink: Sink) -> UnixfsFile:
-    """Store data as a file with the given chunks as raw leaves."""
-    leaves = []
-    for cut in cuts:
-        data = bytes(content[cut])
-        cid = CID.v1(RAW, bytes((SHA2_256, 32)) + hashlib.sha256(data).digest())
-        leaves.append(Leaf(cid, cut.start, len(data), len(data)))
-        sink(Block(cid, data))
-    return layout(leaves, sink=sink)
+    return cut_file(content, (slice(at, min(at + FIXED, len(content))) for at in starts), sink)
 
 
 def add_to_tree(tree: Tree, path: str, file: UnixfsFile) -> None:
@@ -83,18 +70,13 @@ def add_to_tree(tree: Tree, path: str, file: UnixfsFile) -> None:
     tree[name] = file
 
 
-def store_tree(tree: Tree, sink: Sink) -> dagpb.Link:
+def store_tree(tree: Tree, sink: Sink) -> Link:
     """Store the directories and return a link to the root."""
-    scratch = MemoryBlockstore()
-    directory = Directory(scratch)
+    links = []
     for name, child in tree.items():
         below = store_tree(child, sink) if isinstance(child, dict) else child
-        directory.set(name, below.cid, below.tsize)
-    link = directory.write()
-    for multihash in scratch.multihashes():
-        cid = CID.v1(DAG_PB, multihash)
-        sink(Block(cid, scratch.get(cid)))
-    return link
+        links.append(Link(below.cid, name, below.tsize))
+    return write_directory(links, sink)
 
 
 def read(get: Get, cid: CID, depth: int = 0) -> Iterator[bytes]:

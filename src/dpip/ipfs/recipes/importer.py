@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 from ..archive import gzips, tars, zips
 from ..archive.inflate import Budget, inflate
 from ..archive.spool import IN_MEMORY
-from ..blockstore import Block
 from ..codecs import dagpb
 from ..errors import InvalidArchive
 from ..unixfs import nodes
@@ -26,9 +25,10 @@ from .parallel import in_order, threads
 if TYPE_CHECKING:
     from collections.abc import MutableMapping
 
+    from ..blockstore import Block, Sink
     from ..cid import CID
     from ..unixfs.importer import UnixfsFile
-    from .content import Sink, Tree
+    from .content import Tree
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,10 +250,8 @@ class _Import:
         members = content.store_tree(self._tree, self._sink)
         links = [dagpb.Link(file.cid, name, file.tsize) for name, file in files.items()]
         links.append(dagpb.Link(members.cid, recipe.MEMBERS, members.tsize))
-        block = dagpb.encode(dagpb.PBNode(tuple(links), nodes.DIRECTORY))
-        cid = dagpb.cid_of(block)
-        self._sink(Block(cid, block))
-        return ImportResult(cid, self._compressed_size)
+        root = nodes.write(nodes.DIRECTORY, links, self._sink)
+        return ImportResult(root.cid, self._compressed_size)
 
 
 def _check(data: memoryview, member: zips.ZipMember) -> None:

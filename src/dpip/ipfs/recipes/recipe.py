@@ -10,7 +10,6 @@ Everything is plain UnixFS, so any IPFS client can list, download and pin it.
 
 from __future__ import annotations
 
-import hashlib
 import itertools
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
@@ -18,9 +17,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from ..archive import tars, zips
-from ..cid import CID, RAW, SHA2_256
 from ..errors import InvalidArchive
-from ..unixfs.importer import Leaf, layout
+from ..unixfs.importer import cut_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -93,9 +91,9 @@ class Published:
 
 def publish(data: zips.Sliceable) -> Published:
     """Return the two UnixFS files for an archive. Nothing is stored."""
-    profile = _file(data, _spread((0, len(data))))
+    profile = cut_file(data, _spread((0, len(data))))
     edges = _edges(data)
-    return Published(_file(data, _spread(edges)) if len(edges) > 2 else profile, profile)
+    return Published(cut_file(data, _spread(edges)) if len(edges) > 2 else profile, profile)
 
 
 def _edges(data: zips.Sliceable) -> tuple[int, ...]:
@@ -119,12 +117,3 @@ def _spread(edges: tuple[int, ...]) -> Iterator[slice]:
     for start, end in itertools.pairwise(edges):
         for at in range(start, end, LEAF):
             yield slice(at, min(at + LEAF, end))
-
-
-def _file(data: zips.Sliceable, cuts: Iterator[slice]) -> UnixfsFile:
-    leaves = []
-    for cut in cuts:
-        digest = hashlib.sha256(data[cut]).digest()
-        size = cut.stop - cut.start
-        leaves.append(Leaf(CID.v1(RAW, bytes((SHA2_256, 32)) + digest), cut.start, size, size))
-    return layout(leaves)

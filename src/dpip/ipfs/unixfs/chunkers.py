@@ -2,11 +2,10 @@
 
 Content-defined chunkers (https://specs.ipfs.tech/unixfs/, `ipfs add --chunker`) end a chunk where a
 hash of the last few bytes has zeros in its low bits. So a change in a file only affects chunks near
-it. `rabin` hashes 16 bytes with a polynomial over GF(2), `buzhash` 32 bytes with a table, `fastcdc`
-uses a gear table. The hash starts anew with each chunk, so `cut` depends only on the data from
-`start` on.
+it. `rabin` hashes 16 bytes with a polynomial over GF(2), `fastcdc` uses a gear table. The hash
+starts anew with each chunk, so `cut` depends only on the data from `start` on.
 
-Kubo's two rolling hashes are in `rolling.py`, and in C if that could be built.
+Kubo's rolling hash is in `rolling.py`, and in C if that could be built.
 """
 
 from __future__ import annotations
@@ -72,17 +71,6 @@ class Rabin:
         return rolling.rabin(data, start, self.min_size, self.max_size, mask)
 
 
-@dataclass(frozen=True, slots=True)
-class Buzhash:
-    """Buzhash chunker with chunks from 128 to 512 KiB."""
-
-    max_size: int = 512 * 1024
-
-    def cut(self, data: bytes, start: int) -> int:
-        """Return the end of the chunk that begins at `start`."""
-        return rolling.buzhash(data, start)
-
-
 class FastCDC:
     """FastCDC chunker. Chunks are between a quarter of `avg_size` and four times `avg_size`."""
 
@@ -141,7 +129,7 @@ class Splitter:
 def chunker(text: str) -> Chunker:
     """Return the chunker for a string of `ipfs add --chunker`.
 
-    `size-N`, `rabin`, `rabin-AVG`, `rabin-MIN-AVG-MAX`, `buzhash`, and dpip's own `fastcdc-AVG`.
+    `size-N`, `rabin`, `rabin-AVG`, `rabin-MIN-AVG-MAX`, and dpip's own `fastcdc-AVG`.
     Raises InvalidArgument for unknown names and invalid sizes.
     """
     name, *numbers = text.split("-")
@@ -165,8 +153,6 @@ def _named(name: str, sizes: list[int]) -> Chunker | None:
             return Rabin(avg // 3, avg, avg + avg // 2)
         case "rabin", [low, avg, high] if RABIN_WINDOW <= low < avg < high <= MAX_CHUNK:
             return Rabin(low, avg, high)
-        case "buzhash", []:
-            return Buzhash()
         case "fastcdc", [avg] if 1024 <= avg <= MAX_CHUNK // 4:
             return FastCDC(avg)
     return None

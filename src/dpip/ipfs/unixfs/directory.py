@@ -1,60 +1,76 @@
-"""Creates and changes UnixFS directories, which are sharded if they are large."""
+"""Creates and changes UnixFS directories, which are sharded if they are large.
+
+Whether a directory is plain or sharded depends only on its entries. So equal directories have equal
+CIDs, whatever the order of changes.
+"""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
-from .. import varint
-from ..blockstore import Block, SupportsSizes
-from ..codecs import dagpb
-from ..codecs.dagpb import Link, PBNode
+from ..blockstore import Block, MemoryBlockstore
+from ..codecs.dagpb import Link, PBNode, encode, encode_link
 from ..errors import InvalidBlock, InvalidPath
-from . import hamt, nodes
+from . import dag, nodes
 from .hamt import Shard
 from .nodes import Kind
-from .profiles import UNIXFS_V1_2025, Profile
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Collection, Iterable
 
-    from ..blockstore import Blockstore
+    from ..blockstore import Blockstore, Sink
     from ..cid import CID
+
+MAX_PLAIN = 256 * 1024
+"""Size of a directory's block above which it is sharded, as in the profile `unixfs-v1-2025`."""
+
+
+def write_directory(links: Collection[Link], sink: Sink, max_plain: int = MAX_PLAIN) -> Link:
+    """Give the blocks of a directory with these entries to `sink`, and return a link to it."""
+    if _fits(links, max_plain):
+        return nodes.write(nodes.DIRECTORY, links, sink)
+    # A new trie has no stored shards to load.
+    shard = Shard(partial(dag.load, MemoryBlockstore()))
+    for link in links:
+        shard.set(link)
+    return shard.write(sink)
+
+
+def _fits(links: Iterable[Link], max_plain: int) -> bool:
+    """Return whether entries fit into a plain directory. Of too many, only the first are read."""
+    size = len(encode(PBNode((), nodes.DIRECTORY)))
+    for link in links:
+        size += len(encode_link(link))
+        if size > max_plain:
+            return False
+    return True
 
 
 class Directory:
-    """A directory that can be changed. `write` stores the changed blocks only.
+    """A directory that can be changed: a new one, or the stored one at `cid`.
 
-    Whether it is plain or sharded depends only on its entries and the profile. So equal directories
-    have equal CIDs, whatever the order of changes.
+    Of a stored one, only the shards on the way to a change are read and written. Raises NotFound,
+    or InvalidBlock if `cid` is not a directory.
     """
 
-    def __init__(self, store: Blockstore, profile: Profile = UNIXFS_V1_2025) -> None:
+    def __init__(
+        self, store: Blockstore, cid: CID | None = None, *, max_plain: int = MAX_PLAIN
+    ) -> None:
         self._store = store
-        self._profile = profile
+        self._max_plain = max_plain
         self._plain: dict[str, Link] = {}
         self._shard: Shard | None = None
-        self._shrunk = False
-
-    @classmethod
-    def load(
-        cls, store: Blockstore, cid: CID, profile: Profile = UNIXFS_V1_2025, tsize: int = 0
-    ) -> Directory:
-        """Load a stored directory. Raises NotFound, or InvalidBlock if it is not a directory."""
-        directory = cls(store, profile)
-        entry = directory._load(cid)
+        self._has_shrunk = False
+        if cid is None:
+            return
+        entry = dag.load(store, cid)
         if entry.kind is Kind.HAMT:
-            directory._shard = Shard.of(entry, Link(cid, "", tsize))
+            self._shard = Shard.of(entry, partial(dag.load, store))
         elif entry.kind is Kind.DIRECTORY:
-            directory._plain = {link.name: link for link in entry.links}
+            self._plain = {link.name: link for link in entry.links}
         else:
             raise InvalidBlock(f"{cid} is not a directory")
-        return directory
-
-    def get(self, name: str) -> Link | None:
-        """Return the entry with this name, or None."""
-        if self._shard is None:
-            return self._plain.get(name)
-        return self._shard.get(self._load, name)
 
     def set(self, name: str, cid: CID, tsize: int) -> None:
         """Add or replace an entry. `tsize` is the total size of its blocks."""
@@ -63,77 +79,25 @@ class Directory:
         link = Link(cid, name, tsize)
         if self._shard is None:
             self._plain[name] = link
-        else:
-            replaced = self._shard.set(self._load, link)
-            if replaced is not None:
-                self._shrunk |= self._cost(*_lengths(replaced)) > self._cost(*_lengths(link))
+        elif replaced := self._shard.set(link):
+            self._has_shrunk |= len(encode_link(link)) < len(encode_link(replaced))
 
     def remove(self, name: str) -> None:
-        """Remove an entry. Raises InvalidPath if it does not exist."""
+        """Remove an entry, if it exists."""
         if self._shard is None:
-            removed = self._plain.pop(name, None)
+            self._plain.pop(name, None)
         else:
-            removed = self._shard.remove(self._load, name)
-            self._shrunk = True
-        if removed is None:
-            raise InvalidPath(f"no entry {name!r} in the directory")
+            self._shard.remove(name)
+            self._has_shrunk = True
 
     def write(self) -> Link:
         """Store the changed blocks and return a link to the directory."""
-        self._shard_or_merge()
-        blocks: list[Block] = []
-        if self._shard is not None:
-            link = self._shard.write(self._profile.cid_version, blocks)
+        shard, blocks = self._shard, list[Block]()
+        if shard and self._has_shrunk and _fits(shard.entries(), self._max_plain):
+            self._plain, self._shard = {link.name: link for link in shard.entries()}, None
+        if self._shard is None:
+            link = write_directory(self._plain.values(), blocks.append, self._max_plain)
         else:
-            block = dagpb.encode(PBNode(tuple(self._plain.values()), nodes.DIRECTORY))
-            cid = dagpb.cid_of(block, self._profile.cid_version)
-            blocks.append(Block(cid, block))
-            link = Link(cid, "", len(block) + sum(ln.tsize for ln in self._plain.values()))
+            link = self._shard.write(blocks.append)
         self._store.put(blocks)
         return link
-
-    def _shard_or_merge(self) -> None:
-        if self._shard is None:
-            if self._exceeds(map(_lengths, self._plain.values())):
-                self._shard = hamt.build(self._plain.values(), self._load)
-                self._plain = {}
-        elif self._shrunk and not self._must_stay_sharded(self._shard):
-            self._plain = {link.name: link for link in self._shard.entries(self._load)}
-            self._shard = None
-        self._shrunk = False
-
-    def _must_stay_sharded(self, shard: Shard) -> bool:
-        """Return whether a sharded directory is still too large to be plain."""
-        if self._profile.hamt_size_rule != "links":
-            total = 0.0
-            for least in shard.least(self._sizes):
-                total += least
-                if total > self._profile.hamt_threshold:
-                    return True
-        return self._exceeds(shard.lengths(self._store.get))
-
-    def _sizes(self, cids: Sequence[CID]) -> list[int]:
-        if isinstance(self._store, SupportsSizes):
-            return self._store.sizes(cids)
-        return [self._store.size(cid) for cid in cids]
-
-    def _exceeds(self, lengths: Iterable[tuple[int, int, int]]) -> bool:
-        """Return whether a plain directory with these links would be too large."""
-        total = 0 if self._profile.hamt_size_rule == "links" else len(nodes.DIRECTORY) + 2
-        for name, cid, tsize in lengths:
-            total += self._cost(name, cid, tsize)
-            if total > self._profile.hamt_threshold:
-                return True
-        return False
-
-    def _cost(self, name: int, cid: int, tsize: int) -> int:
-        if self._profile.hamt_size_rule == "links":
-            return name + cid
-        return dagpb.link_size(name, cid, tsize)
-
-    def _load(self, cid: CID) -> nodes.UnixfsEntry:
-        return nodes.read(cid, self._store.get(cid))
-
-
-def _lengths(link: Link) -> tuple[int, int, int]:
-    return len(link.name_bytes), len(link.cid.raw), varint.length(link.tsize)

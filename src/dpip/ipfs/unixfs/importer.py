@@ -15,23 +15,23 @@ hashed in other threads while the caller continues to read.
 from __future__ import annotations
 
 import functools
-import hashlib
 import os
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from .. import varint
 from ..blockstore import Block
-from ..cid import CID, DAG_PB, RAW
+from ..cid import CID
 from ..codecs import dagpb
 from . import nodes as unixfs
 from .chunkers import Splitter, chunker
-from .profiles import UNIXFS_V1_2025, Profile
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Iterable, Sequence
+
+    from ..archive.zips import Sliceable
+    from ..blockstore import Sink
 
 PENDING = 16
 """Maximum number of chunks that wait for a hashing thread, which limits memory use."""
@@ -40,13 +40,30 @@ TRICKLE_REPEAT = 4
 
 
 @dataclass(frozen=True, slots=True)
+class Profile:
+    """The parameters that determine the CID of a file.
+
+    The defaults are `unixfs-v1-2025` (https://specs.ipfs.tech/ipips/ipip-0499/). As there, CIDs
+    have version 1, and leaves are raw blocks.
+    """
+
+    chunker: str = "size-1048576"
+    max_links: int = 1024
+    """Maximum number of links in a node."""
+    trickle: bool = False
+    """Whether the file has the trickle layout instead of the balanced one."""
+
+
+UNIXFS_V1_2025 = Profile()
+
+
+@dataclass(frozen=True, slots=True)
 class Leaf:
-    """A leaf: its position in the file, and the size of its block."""
+    """A leaf, and its position in the file."""
 
     cid: CID
     offset: int
     length: int
-    block_size: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,11 +94,7 @@ class FileHasher:
     parents. Without it, only CIDs are calculated.
     """
 
-    def __init__(
-        self,
-        profile: Profile = UNIXFS_V1_2025,
-        sink: Callable[[Block], None] | None = None,
-    ) -> None:
+    def __init__(self, profile: Profile = UNIXFS_V1_2025, sink: Sink | None = None) -> None:
         self._profile = profile
         self._sink = sink
         self._splitter = Splitter(chunker(profile.chunker))
@@ -95,7 +108,7 @@ class FileHasher:
         for chunk in self._splitter.push(data):
             if len(self._pending) >= PENDING:
                 self._take(*self._pending.popleft())
-            cid = _threads().submit(_leaf_cid, chunk, self._profile)
+            cid = _threads().submit(CID.of, chunk)
             self._pending.append((len(chunk), None if self._sink is None else chunk, cid))
 
     def finish(self) -> UnixfsFile:
@@ -104,35 +117,42 @@ class FileHasher:
         while self._pending:
             self._take(*self._pending.popleft())
         for chunk in chunks:
-            self._take(len(chunk), chunk, _leaf_cid(chunk, self._profile))
+            self._take(len(chunk), chunk, CID.of(chunk))
         if not self._leaves and not self._profile.trickle:
-            self._take(0, memoryview(b""), _leaf_cid(memoryview(b""), self._profile))
+            self._take(0, memoryview(b""), CID.of(b""))
         return layout(self._leaves, self._profile, self._sink)
 
     def _take(self, length: int, chunk: memoryview | None, cid: CID | Future[CID]) -> None:
         if isinstance(cid, Future):
             cid = cid.result()
-        wrapped = not self._profile.raw_leaves
-        size = length + (sum(map(len, _wrapping(length, self._profile.trickle))) if wrapped else 0)
-        self._leaves.append(Leaf(cid, self._size, length, size))
+        self._leaves.append(Leaf(cid, self._size, length))
         self._size += length
         if self._sink is not None and chunk is not None:
-            self._sink(Block(cid, leaf_block(chunk, self._profile)))
+            self._sink(Block(cid, bytes(chunk)))
+
+
+def cut_file(data: Sliceable, cuts: Iterable[slice], sink: Sink | None = None) -> UnixfsFile:
+    """Return a file whose leaves are these consecutive parts of `data`."""
+    leaves = []
+    for cut in cuts:
+        chunk = data[cut]
+        leaves.append(Leaf(CID.of(chunk), cut.start, len(chunk)))
+        if sink is not None:
+            sink(Block(leaves[-1].cid, bytes(chunk)))
+    return layout(leaves, sink=sink)
 
 
 def layout(
-    leaves: Sequence[Leaf],
-    profile: Profile = UNIXFS_V1_2025,
-    sink: Callable[[Block], None] | None = None,
+    leaves: Sequence[Leaf], profile: Profile = UNIXFS_V1_2025, sink: Sink | None = None
 ) -> UnixfsFile:
     """Return a file over consecutive leaves. The balanced layout needs at least one."""
-    level = [_Subtree(leaf.cid, leaf.length, leaf.block_size) for leaf in leaves]
+    level = [_Subtree(leaf.cid, leaf.length, leaf.length) for leaf in leaves]
     nodes: list[Block] = []
     if profile.trickle:
         level = [_trickle(deque(level), None, profile, nodes)]
     while len(level) > 1:
         level = [
-            _join(level[at : at + profile.max_links], profile, nodes)
+            _join(level[at : at + profile.max_links], nodes)
             for at in range(0, len(level), profile.max_links)
         ]
     if sink is not None:
@@ -151,47 +171,15 @@ def _trickle(
     while leaves and (depth := 1 + subtrees // TRICKLE_REPEAT) != max_depth:
         children.append(_trickle(leaves, depth, profile, nodes))
         subtrees += 1
-    return _join(children, profile, nodes)
+    return _join(children, nodes)
 
 
-def _join(children: Sequence[_Subtree], profile: Profile, nodes: list[Block]) -> _Subtree:
+def _join(children: Sequence[_Subtree], nodes: list[Block]) -> _Subtree:
     sizes = tuple(child.size for child in children)
     data = unixfs.Data(unixfs.Kind.FILE, filesize=sum(sizes), blocksizes=sizes)
-    links = tuple(dagpb.Link(child.cid, "", child.tsize) for child in children)
-    block = dagpb.encode(dagpb.PBNode(links, unixfs.encode(data)))
-    cid = dagpb.cid_of(block, profile.cid_version)
-    nodes.append(Block(cid, block))
-    return _Subtree(cid, sum(sizes), len(block) + sum(child.tsize for child in children))
-
-
-def leaf_block(chunk: bytes | memoryview, profile: Profile) -> bytes:
-    """Return the block of a leaf: the chunk itself, or wrapped in UnixFS and DAG-PB."""
-    if profile.raw_leaves:
-        return bytes(chunk)
-    head, tail = _wrapping(len(chunk), profile.trickle)
-    return b"".join((head, chunk, tail))
-
-
-def _leaf_cid(chunk: memoryview, profile: Profile) -> CID:
-    if profile.raw_leaves:
-        return CID.v1(RAW, b"\x12\x20" + hashlib.sha256(chunk).digest())
-    head, tail = _wrapping(len(chunk), profile.trickle)
-    hashed = hashlib.sha256(head)
-    hashed.update(chunk)
-    hashed.update(tail)
-    multihash = b"\x12\x20" + hashed.digest()
-    return CID(multihash) if profile.cid_version == 0 else CID.v1(DAG_PB, multihash)
-
-
-@functools.lru_cache(maxsize=64)
-def _wrapping(length: int, trickle: bool, /) -> tuple[bytes, bytes]:
-    """Return the bytes before and after a chunk of this length in a wrapped leaf."""
-    size = varint.encode(length)
-    # Kubo gives the leaves of the two layouts different types.
-    kind = unixfs.Kind.RAW if trickle else unixfs.Kind.FILE
-    before = bytes((8, kind)) + (b"\x12" + size if length else b"")
-    after = b"\x18" + size
-    return b"\x0a" + varint.encode(len(before) + length + len(after)) + before, after
+    links = (dagpb.Link(child.cid, "", child.tsize) for child in children)
+    link = unixfs.write(unixfs.encode(data), links, nodes.append)
+    return _Subtree(link.cid, sum(sizes), link.tsize)
 
 
 @functools.cache

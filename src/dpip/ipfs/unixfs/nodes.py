@@ -8,12 +8,19 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import TYPE_CHECKING
 
 from .. import varint
+from ..blockstore import Block
 from ..cid import CID, DAG_PB, RAW
 from ..codecs import dagpb
 from ..codecs.protobuf import VARINT, blob, fields, number
 from ..errors import InvalidBlock
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from ..blockstore import Sink
 
 MURMUR3_X64_64 = 0x22
 
@@ -60,6 +67,15 @@ def encode(data: Data) -> bytes:
     if data.fanout is not None:
         parts.append(number(6, data.fanout))
     return b"".join(parts)
+
+
+def write(message: bytes, links: Iterable[dagpb.Link], sink: Sink) -> dagpb.Link:
+    """Give a node with this encoded message to `sink`, and return a link to it."""
+    node = dagpb.PBNode(tuple(links), message)
+    data = dagpb.encode(node)
+    cid = CID.of(data, DAG_PB)
+    sink(Block(cid, data))
+    return dagpb.Link(cid, "", len(data) + sum(link.tsize for link in node.links))
 
 
 def decode(message: bytes) -> Data:

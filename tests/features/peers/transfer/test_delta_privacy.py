@@ -6,7 +6,6 @@ from collections.abc import Sequence
 import pytest
 
 from dpip.features.peers.transfer.deltas import Delta, Recipes
-from dpip.features.published.tree import PROFILE
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.unixfs.directory import Directory
@@ -19,7 +18,7 @@ def test_a_peer_cannot_confirm_a_guess_at_a_private_block(*, is_public: bool) ->
     ours, theirs = MemoryBlockstore(), MemoryBlockstore()
     for store in (ours, theirs):
         store.put([GUESS])
-    bait = Directory(theirs, PROFILE)
+    bait = Directory(theirs)
     bait.set("guess", GUESS.cid, len(GUESS.data))
     recipe, requested = bait.write().cid, list[CID]()
 

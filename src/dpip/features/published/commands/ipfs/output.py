@@ -7,7 +7,6 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.base.errors import UsageError
 from dpip.cli.arguments import add_home, add_json
 from dpip.features.published import reading
 from dpip.home import prepare
@@ -36,13 +35,6 @@ def group(actions: Actions, name: str, summary: str) -> Actions:
     """Declare a group of commands, such as `key`."""
     parser = actions.add_parser(name, help=summary)
     return parser.add_subparsers(required=True, metavar="COMMAND")
-
-
-def boolean(text: str) -> bool:
-    """Parse the value of an option such as `--raw-leaves=false`."""
-    if text.lower() not in {"true", "false"}:
-        raise UsageError(f"{text!r} is neither true nor false")
-    return text.lower() == "true"
 
 
 def home_settings() -> settings.Settings:
