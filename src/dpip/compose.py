@@ -107,7 +107,6 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
         reader_tokens=[private.is_token],
         before_packages=team.before_packages,
         routes=[*private.routes, *published.routes, *peers.routes, *team.routes, *web.routes],
-        subdomains=published.gateway,
         questions={**of_guard.questions, **peers.questions, **team.questions, **sync.questions},
         changes={**private.changes, **of_guard.changes, **peers.changes, **sync.changes},
         live_settings={("followed_indexes",): followed.follow, **peers.live_settings},

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from dpip.base.handlers.requests import GET
 from dpip.client.changes import remove_route, set_route
 from dpip.node.access.access_control import AccessControl
-from dpip.node.access.policy import Access, Policy, Route, nothing_at
+from dpip.node.access.policy import Access, Policy, Route
 from dpip.node.access.sessions import NodeProof, OpenPage
 from dpip.node.admin.application import AdminServer
 from dpip.node.admin.settings import LiveSettings
@@ -24,8 +24,6 @@ from dpip.node.shared_home import SharedHome
 from dpip.simple.server import JsonResponses, redirect_to_root
 
 if TYPE_CHECKING:
-    from starlette.requests import Request
-    from starlette.responses import Response
     from starlette.types import ASGIApp
 
     from dpip.base.handlers.responses import Handler
@@ -160,15 +158,10 @@ class NodeApplication:
     def _asgi(self) -> ASGIApp:
         """Return the routes as one application, with what holds for all requests around each."""
         policy = self._policy
-        gateway = policy.protect(Access.BLOCKS, self._extensions.subdomains or (lambda _: _nothing))
-        access_control = AccessControl(self._core.settings, policy.with_valid_logins(gateway))
+        access_control = AccessControl(self._core.settings)
 
         def serve(handler: Handler) -> ASGIApp:
             checked = partial(access_control.answer, policy.with_valid_logins(handler, self.routes))
             return RequestMonitor(checked, self._stats, policy.is_owner)
 
         return router(self.routes, policy.protect, serve)
-
-
-async def _nothing(request: Request) -> Response:
-    raise nothing_at(request)

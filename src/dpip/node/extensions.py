@@ -14,12 +14,11 @@ from dpip.node.rules import ReleaseRules
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-    from dpip.base.handlers.responses import Handler
     from dpip.cache.files.files import ShareMetadata
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies, PagePeers
     from dpip.ipfs import Blockstore
-    from dpip.node.access.policy import Route, View
+    from dpip.node.access.policy import Route
     from dpip.node.admin.application import Operations
     from dpip.node.deleted_files import FileNames
     from dpip.node.index import NamedSource, UpstreamLayer
@@ -70,8 +69,6 @@ class Extensions:
 
     # HTTP
     routes: Sequence[Route] = ()
-    subdomains: Callable[[View], Handler] | None = None
-    """What answers for the hosts of a subdomain gateway, such as `<cid>.ipfs.localhost`."""
 
     # The owner's commands
     questions: Operations = field(default_factory=dict)

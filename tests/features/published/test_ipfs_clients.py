@@ -21,12 +21,9 @@ from tests.ipfs.gateway.asking import Reply
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.ipfs.gateway.subdomains import Subdomain
-from dpip.store.content_store import opened
-
 pytestmark = pytest.mark.process
 
-DEMO, SECRET = wheel("demo", "1.0", size=1_200_000), wheel("secret", "1.0")
+DEMO = wheel("demo", "1.0", size=1_200_000)
 HELIA = """
 import { createVerifiedFetch } from '@helia/verified-fetch'
 import { createHash } from 'node:crypto'
@@ -62,10 +59,8 @@ class Site:
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     home = tmp_path_factory.mktemp("site")
-    with FixtureIndex() as index, FixtureIndex() as company:
+    with FixtureIndex() as index:
         index.add("demo", DEMO)
-        company.add("secret", SECRET)
-        run(home, "rules", "route", "set", "secret", company.url)
         run(home, "mirror", "init", "--allow=demo", "--publish=self", "--index-url", index.url)
         head = ask(home, "mirror", "sync")["published"]
         with node(home) as running:
@@ -118,47 +113,9 @@ def test_kubo_how_to_works_as_written(site: Site, tmp_path: Path) -> None:
     assert b"signature" in site.send("localhost", f"/routing/v1/ipns/{name}", headers, forged).body
 
 
-def test_browsers_are_sent_to_a_subdomain_without_a_sandbox(site: Site) -> None:
-    for namespace, root in (("ipfs", site.root), ("ipns", site.name)):
-        host, path = f"{root}.{namespace}.localhost:4747", f"/{namespace}/{root}/demo/"
-        moved = site.send("localhost:4747", path)
-        assert moved.headers["location"] == f"http://{host}/demo/"
-        assert site.send(host, "/demo").headers["location"] == "/demo/"
-        isolated, sandboxed = site.send(host, "/demo/"), site.send("127.0.0.1", path)
-        assert (isolated.status, isolated.body) == (200, sandboxed.body)
-        assert "content-security-policy" not in isolated.headers
-        assert "sandbox" in sandboxed.headers["content-security-policy"]
-
-
-def test_package_tools_and_ipfs_clients_are_not_redirected(site: Site) -> None:
-    path = f"/ipfs/{site.root}/"
-    moved = site.send("localhost", path, {"X-Forwarded-Proto": "https"})
-    assert moved.headers["location"] == f"https://{site.root}.ipfs.localhost/"
-    assert site.send("localhost", path).status == 301
-    for headers in (
-        {"User-Agent": "pip/25.3"},
-        {"User-Agent": "uv/0.9.0"},
-        {"Accept": "application/vnd.ipld.raw"},
-        {"X-Forwarded-Host": "packages.example.org"},
-    ):
-        assert site.send("localhost", path, headers).status == 200, headers
-
-
-def test_subdomain_reaches_only_its_public_content(site: Site) -> None:
-    get(f"{site.url}/simple/secret/")
-    get(f"{site.url}/files/{SECRET.sha256}/{SECRET.filename}")
-    with opened(site.home) as archives:
-        private = archives.add(SECRET.sha256).root
-    assert site.send("127.0.0.1", f"/ipfs/{private}").body == SECRET.content
-    assert site.send(f"{private}.ipfs.localhost", "/").status == 404
-    host = f"{site.root}.ipfs.localhost"
-    for path in ("/simple/secret/", "/healthz", f"/ipfs/{site.root}/", f"/%2e%2e/{site.root}/"):
-        assert site.send(host, path).status in {400, 404}, path
-    assert site.send(host, "/../x/").headers["location"] == "//localhost/ipfs/x/"
-    assert site.send(f"{host}.evil.example", "/").status == 421
-
-
-def test_domain_names_fit_into_one_label() -> None:
-    subdomain = Subdomain.of("ipns", "my-index.example.org", "localhost")
-    assert str(subdomain) == "my--index-example-org.ipns.localhost"
-    assert subdomain.prefix == "/ipns/my-index.example.org"
+def test_browsers_get_content_in_a_sandbox(site: Site) -> None:
+    for path in (f"/ipfs/{site.root}/demo/", f"/ipns/{site.name}/demo/"):
+        page = site.send("localhost:4747", path)
+        assert page.status == 200
+        assert "sandbox" in page.headers["content-security-policy"]
+    assert site.send(f"{site.root}.ipfs.localhost", "/").status == 421

@@ -32,7 +32,6 @@ from dpip.features.guard.policy import MAX_REMEMBERED
 from dpip.features.guard.rules import ContentBlocked, NoticeKind, version_of
 from dpip.ipfs import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
-from dpip.ipfs.gateway import requested_path
 from dpip.ipfs.unixfs import children, get
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 
@@ -179,7 +178,7 @@ class BlockedContent:
             await self._refresh()
             # The blockstore would only say "not found". A request for the CID itself gets 410 with
             # the reason, unless the file is private and the reason therefore empty.
-            if self._roots and (path := requested_path(request)).startswith("/ipfs/"):
+            if self._roots and (path := request["path"]).startswith("/ipfs/"):
                 with contextlib.suppress(InvalidCid):
                     if reason := self.reason(CID.parse(path.split("/")[2])):
                         raise ContentBlocked(reason)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -58,11 +58,9 @@ class PublishedService(Service):
         self._routing = content_routing.routing(
             settings, access.reader_blocks, access.public_blocks, self.heads.is_followed
         )
-        # One gateway for each view, whichever path or host leads to it.
-        self.gateway = cache(self._gateway)
         self.routes = [
-            Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self.gateway),
-            Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self.gateway),
+            Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway),
+            Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway),
             Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, self._router),
         ]
 

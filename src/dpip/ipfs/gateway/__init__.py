@@ -7,10 +7,9 @@ Starlette. `DelegatedRouter` tells clients who has a block. The client is in `re
 """
 
 from .content import ContentSource, resolve_names
-from .request import ContentPath, requested_path
+from .request import ContentPath
 from .routing import DelegatedRouter, RoutingPeer
 from .server import GatewayServer
-from .subdomains import Subdomain
 
 __all__ = [
     "ContentPath",
@@ -18,7 +17,5 @@ __all__ = [
     "DelegatedRouter",
     "GatewayServer",
     "RoutingPeer",
-    "Subdomain",
-    "requested_path",
     "resolve_names",
 ]

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from ..cid import CID, inline
 from ..errors import InvalidCid, IpfsError
-from ..ipns.dnslink import is_domain
 from ..ipns.keys import parse_name
 from ..unixfs import dag
 from . import trustless, unixfs
@@ -27,74 +26,30 @@ from .formats import (
     negotiate,
 )
 from .request import ContentPath, quote_path
-from .subdomains import GATEWAY_HOST, Subdomain
 
 if TYPE_CHECKING:
     from .request import GatewayRequest
 
 SANDBOX = "sandbox allow-scripts allow-downloads"
-"""Anybody can publish content. On the path gateway, this gives its scripts a separate origin, so
-that they cannot access other services on this host. Never add allow-same-origin."""
+"""Anybody can publish content. This gives its scripts a separate origin, so that they
+cannot access other services on this host. Never add allow-same-origin."""
 _NOT_NORMALIZED = re.compile(r"//|/\.{1,2}(/|$)")
-_PACKAGE_TOOLS = re.compile(r"(?i)d?pip|uv/|poetry|pdm|hatch|pex|bandersnatch|python")
 _BARE_ROOT = re.compile(r"/ip[fn]s/[^/]+")
 
 
 def answer(source: ContentSource, request: GatewayRequest) -> GatewayResponse:
     """Return the response to a GET or HEAD request. Errors of content become error responses."""
     try:
-        found = (
-            _to_subdomain(request)
-            or _redirects(request)
-            or _answer(source, request, ContentPath.parse(request.path))
-        )
+        found = _redirects(request) or _answer(source, request, ContentPath.parse(request.path))
     except IpfsError as error:
         found = response_for_error(error)
-    subdomain = request.subdomain
-    if subdomain is None:
-        found.headers["content-security-policy"] = SANDBOX
-        return found
-    for name in ("location", "content-location"):
-        if found.headers.get(name, "").startswith("/"):
-            found.headers[name] = subdomain.link(found.headers[name])
+    found.headers["content-security-policy"] = SANDBOX
     return found
-
-
-def _to_subdomain(request: GatewayRequest) -> GatewayResponse | None:
-    """Redirect localhost, and other spellings of a subdomain, to the canonical subdomain."""
-    current, host = request.subdomain, request.header("host")
-    _, namespace, root, rest = (*request.raw_path.split("/", 3), "", "", "")[:4]
-    if current is not None:
-        wanted = current if is_domain(root) else Subdomain.of(namespace, root, current.gateway)
-    elif GATEWAY_HOST.fullmatch(host) and root and not _needs_path_gateway(request):
-        wanted = Subdomain.of(namespace, root, host)
-    else:
-        return None
-    if wanted == current:
-        return None
-    query = f"?{request.raw_query}" if request.raw_query else ""
-    scheme = "https" if request.header("x-forwarded-proto") == "https" else request.scheme
-    found = redirect(HTTPStatus.MOVED_PERMANENTLY, f"{scheme}://{wanted}/{rest}{query}")
-    found.headers["vary"] = "Accept, User-Agent"
-    return found
-
-
-def _needs_path_gateway(request: GatewayRequest) -> bool:
-    """Return whether a redirect to a subdomain could only harm the client.
-
-    Many systems cannot resolve names below localhost; browsers and curl do it themselves. Package
-    tools and clients that verify blocks need no origin. Behind a proxy, localhost is elsewhere.
-    """
-    return (
-        _PACKAGE_TOOLS.match(request.header("user-agent")) is not None
-        or negotiate(request).media_type in {RAW, CAR, IPNS_RECORD}
-        or request.header("x-forwarded-host") not in {"", request.header("host")}
-    )
 
 
 def _redirects(request: GatewayRequest) -> GatewayResponse | None:
     """Return the response if the URL and headers alone decide it, otherwise None."""
-    if request.query.get("uri") and request.subdomain is None:
+    if request.query.get("uri"):
         return _protocol_handler(request.query["uri"])
     normalized = _normalized_path(request.raw_path)
     if normalized is not None:

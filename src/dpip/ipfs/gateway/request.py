@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ..errors import InvalidPath
-from .subdomains import Subdomain
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -18,10 +17,7 @@ GO_SAFE = "$&+=:@"
 
 @dataclass(frozen=True, slots=True)
 class GatewayRequest:
-    """A parsed HTTP request. `path` is decoded, `raw_path` is not.
-
-    On a subdomain, both begin with the root that the host names.
-    """
+    """A parsed HTTP request. `path` is decoded, `raw_path` is not."""
 
     method: str
     path: str
@@ -29,12 +25,11 @@ class GatewayRequest:
     raw_query: str
     query: dict[str, str]
     headers: dict[str, str]
-    scheme: str = "http"
 
     @classmethod
     def parse(cls, request: Request) -> GatewayRequest:
         """Parse a request."""
-        text = _prefix(request) + request["raw_path"].decode("latin-1")
+        text = request["raw_path"].decode("latin-1")
         raw_query = request["query_string"].decode("latin-1")
         pairs = urllib.parse.parse_qsl(raw_query, keep_blank_values=True)
         merged: dict[str, str] = {}
@@ -42,13 +37,7 @@ class GatewayRequest:
             name, value = raw_name.decode("latin-1"), raw_value.decode("latin-1")
             merged[name] = f"{merged[name]}, {value}" if name in merged else value
         path = urllib.parse.unquote(text, errors="surrogateescape")
-        scheme = request.get("scheme", "http")
-        return cls(request.method, path, text, raw_query, dict(reversed(pairs)), merged, scheme)
-
-    @property
-    def subdomain(self) -> Subdomain | None:
-        """The subdomain in the Host header."""
-        return Subdomain.parse(self.header("host"))
+        return cls(request.method, path, text, raw_query, dict(reversed(pairs)), merged)
 
     def header(self, name: str) -> str:
         """Return a header, or an empty string. Repeated headers are joined by commas."""
@@ -91,16 +80,6 @@ class ContentPath:
 
     def __str__(self) -> str:
         return "/".join(("", self.namespace, self.root, *self.segments))
-
-
-def requested_path(request: Request) -> str:
-    """Return the path that a request is for: `/ipfs/<cid>/a` for `<cid>.ipfs.localhost/a`."""
-    return _prefix(request) + str(request["path"])
-
-
-def _prefix(request: Request) -> str:
-    subdomain = Subdomain.parse(request.headers.get("host", ""))
-    return "" if subdomain is None else subdomain.prefix
 
 
 def quote_path(path: str, safe: str = "/" + GO_SAFE) -> str:

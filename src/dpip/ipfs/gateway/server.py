@@ -38,7 +38,6 @@ MAX_CACHED_KEY = 2048
 """The same for the URL and headers of its request, which the size of the cache does not count."""
 _VARYING = frozenset({
     b"accept", b"cache-control", b"if-none-match", b"if-range", b"range", b"service-worker",
-    b"host", b"user-agent", b"x-forwarded-host", b"x-forwarded-proto",
 })  # fmt: skip
 """Request headers that influence the response."""
 _SHARED = [(name.encode(), value.encode()) for name, value in SHARED_HEADERS.items()]

@@ -11,9 +11,6 @@ too. Three checks, in this order:
    or the owner's session. For all others such packages do not exist.
    Handlers ask `Readers` about it. A login that is not valid is refused (`policy.py`).
 
-Hosts of the subdomain gateway, `<cid>.ipfs.localhost`, run anybody's scripts. Their requests reach
-only the content that the host names, and always count as those of another site.
-
 Nothing here grants the right to change anything: uploads need a token, and settings, routes and
 mirrors are changed by whoever may write the home's files.
 """
@@ -26,7 +23,6 @@ from urllib.parse import urlsplit
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import PUBLIC_URL, base_path, header
 from dpip.base.http.addresses import is_inside, parse_address, parse_networks
-from dpip.ipfs.gateway import Subdomain
 from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
@@ -63,19 +59,14 @@ class CrossSiteRequest(DpipError):
 
 
 class AccessControl:
-    """Checks host and origin of every request, then hands it to the handler of its path.
+    """Checks host and origin of every request, then hands it to the handler of its path."""
 
-    `gateway` answers for the hosts of the subdomain gateway, whatever the path is.
-    """
-
-    def __init__(self, settings: Settings, gateway: Handler) -> None:
-        self._gateway = gateway
+    def __init__(self, settings: Settings) -> None:
         self._proxies = parse_networks(settings.trusted_proxies, "trusted_proxies")
         public = urlsplit(settings.public_url)
         self._public_url = settings.public_url.rstrip("/")
         self._public_origin = public.netloc.lower()
         named = {settings.host, public.hostname or "", *settings.allowed_hosts}
-        named = {name for name in named if Subdomain.parse(name) is None}
         self._hosts = {"localhost", *(name.strip("[]").lower() for name in named if name)}
 
     async def answer(self, handler: Handler, request: Request) -> Response:
@@ -84,10 +75,7 @@ class AccessControl:
             self._name_client(request)
         host = header(request, b"host")
         if host is not None and not self._is_ours(host, request):
-            if Subdomain.parse(host) is None:
-                raise HostNotAllowed(f"this node is not {host[:200]!r}")
-            request.scope[CROSS_SITE] = True
-            return await self._gateway(request)
+            raise HostNotAllowed(f"this node is not {host[:200]!r}")
         cross_site = self._is_cross_site(request, host or "")
         if cross_site and request.method not in _SAFE_METHODS:
             raise CrossSiteRequest("another web site may not change anything here")

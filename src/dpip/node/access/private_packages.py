@@ -23,7 +23,6 @@ from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, Reader
 from dpip.client.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
-from dpip.ipfs.gateway import requested_path
 from dpip.node.access.access_control import CROSS_SITE, Readers
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
@@ -218,7 +217,7 @@ class BlockAccessControl:
             self._forget()
         if not self._readers.is_allowed(request):
             return await self._public(request)
-        is_public = await asyncio.to_thread(self._leads_to_public, requested_path(request))
+        is_public = await asyncio.to_thread(self._leads_to_public, request["path"])
         response = await self._full(request)
         return response if is_public else without_sharing(response)
 

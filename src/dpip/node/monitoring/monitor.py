@@ -14,7 +14,6 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header, open_resources
 from dpip.base.handlers.responses import ErrorResponse
 from dpip.client.ipc.relay_protocol import PASS_THROUGH
-from dpip.ipfs.gateway import requested_path
 from dpip.node.access.error_answers import error_response
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 
@@ -57,7 +56,7 @@ class RequestMonitor:
         """Answer one request."""
         request = Request(scope, receive)
         began, status, name = time.perf_counter(), 0, _request_id(request)
-        path = requested_path(request)[:_LONGEST_PATH]
+        path = request["path"][:_LONGEST_PATH]
         refused: DpipError | None = None
         broke_off = False
 
