@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
 import subprocess
@@ -12,11 +11,9 @@ import urllib.request
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
-from starlette.requests import Request
-from starlette.responses import Response
 from tests import programs
 from tests.features.peers.processes import fetch
 from tests.node.nodes import AnyNode, dpip, node
@@ -24,10 +21,8 @@ from tests.simple.asking import request_for
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
-from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.ipfs.cid import CID, RAW
 from dpip.node.access.access_control import Readers
-from dpip.node.access.private_packages import BlockAccessControl
 from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
@@ -165,36 +160,6 @@ def test_only_readers_get_private_files_by_hash(running: AnyNode, tmp_path: Path
     for cid in blocks_of(running.home, public):
         assert status(f"{running.url}/ipfs/{cid}?format=raw")[0] == 200
         assert json.loads(status(f"{running.url}/routing/v1/providers/{cid}")[1])["Providers"]
-
-
-def test_cached_answers_about_private_files_are_dropped() -> None:
-    """The blocks of a private file may be unknown until the first request."""
-    given: list[str] = []
-
-    class Grows:
-        version = 1
-
-        @staticmethod
-        def scan_blocks() -> None:
-            pass
-
-    async def public(request: Request) -> Response:
-        given.append("answer")
-        return Response()
-
-    control = BlockAccessControl(
-        cast("PrivateFiles", Grows), Readers((), lambda _: False), lambda _: True,
-        full=public, public=public, forget=lambda: given.append("forget"),
-    )  # fmt: skip
-
-    def ask() -> None:
-        asyncio.run(control.answer(request_for(client="10.0.0.1")))
-
-    ask()
-    ask()
-    Grows.version = 2
-    ask()
-    assert given == ["forget", "answer", "answer", "forget", "answer"]
 
 
 def test_only_readers_learn_providers_of_private_files(running: AnyNode, tmp_path: Path) -> None:

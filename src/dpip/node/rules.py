@@ -9,8 +9,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from dpip.base.errors import DpipError
     from dpip.base.handlers.responses import Handler
     from dpip.ipfs import Blockstore
@@ -70,6 +68,6 @@ class ReleaseRules:
         """Return a block store without the blocks of withheld files."""
         return blocks
 
-    def guard_gateway(self, serve: Handler, forget: Callable[[], None]) -> Handler:
-        """Return a handler for such a store. `forget` clears its caches when the rules change."""
+    def guard_gateway(self, serve: Handler) -> Handler:
+        """Return a handler for such a store."""
         return serve

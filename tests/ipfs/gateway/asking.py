@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import io
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from starlette.requests import Request
@@ -15,7 +16,7 @@ from dpip.ipfs import car, ipns
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_CBOR, DAG_PB
 from dpip.ipfs.codecs import dagcbor, dagpb
-from dpip.ipfs.gateway.server import GatewayServer
+from dpip.ipfs.gateway import ContentSource, serve
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.unixfs import nodes
 from dpip.ipfs.unixfs.directory import Directory
@@ -134,5 +135,5 @@ def world() -> World:
         "symlink": str(symlink[0]), "data": str(data[0]), "holed": str(holed[0]),
         "root": str(root[0]), "name": NAME, "absent": ABSENT,
     }  # fmt: skip
-    made.app = GatewayServer(made.store, made.records, clock=lambda: made.now).answer
+    made.app = partial(serve, ContentSource(made.store, made.records, lambda: made.now))
     return made

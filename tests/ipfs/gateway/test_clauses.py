@@ -15,7 +15,7 @@ from tests.ipfs.gateway.checking import check
 from tests.ipfs.gateway.clauses import EVERY, OURS
 
 from dpip.ipfs.errors import InvalidRecord
-from dpip.ipfs.gateway.server import GatewayServer
+from dpip.ipfs.gateway import ContentSource, serve
 from dpip.ipfs.ipns.keys import parse_name
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ def ours(fixtures: made.Fixtures) -> World:
     for name, raw in fixtures.refused.items():
         with pytest.raises(InvalidRecord):
             world.records.put(parse_name(name), raw, time.time_ns())
-    world.app = GatewayServer(world.store, world.records).answer
+    world.app = functools.partial(serve, ContentSource(world.store, world.records))
     return world
 
 

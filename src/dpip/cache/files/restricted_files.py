@@ -253,11 +253,6 @@ class PrivateFiles:
         # It is no root, but it may be a chunk. Public and private files can share those.
         return cid in self.parts
 
-    @property
-    def version(self) -> int:
-        """A number that grows with every private file or block that becomes known."""
-        return len(self._keys) + len(self.owner_files) + len(self._roots) + len(self.parts)
-
     def scan_blocks(self) -> None:
         """Find the blocks of private files that were added to the block store.
 

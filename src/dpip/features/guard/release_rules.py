@@ -96,6 +96,6 @@ class GuardRules(ReleaseRules):
         """Return a block store without the blocks of blocked files."""
         return GuardedBlockstore(blocks, self._content)
 
-    def guard_gateway(self, serve: Handler, forget: Callable[[], None]) -> Handler:
+    def guard_gateway(self, serve: Handler) -> Handler:
         """Return a handler that says why a block is refused."""
-        return self._content.wrap(serve, forget)
+        return self._content.wrap(serve)

@@ -157,7 +157,6 @@ class BlockedContent:
         self._roots: dict[bytes, str] = {}
         """The reasons for blocks by multihash, as in `_parts`."""
         self._parts: dict[bytes, str] = {}
-        self._caches: list[Callable[[], None]] = []
 
     def reason(self, cid: CID) -> str | None:
         """Return why a block is not served, which may be empty; None if it is served."""
@@ -170,9 +169,8 @@ class BlockedContent:
                 for child in children(cid, data):
                     self._parts.pop(child.multihash, None)
 
-    def wrap(self, serve: Handler, forget: Callable[[], None]) -> Handler:
-        """Guard a handler that reads a GuardedBlockstore. `forget` clears its caches."""
-        self._caches.append(forget)
+    def wrap(self, serve: Handler) -> Handler:
+        """Guard a handler that reads a GuardedBlockstore."""
 
         async def guarded(request: Request) -> Response:
             await self._refresh()
@@ -195,17 +193,16 @@ class BlockedContent:
             return
         async with self._scanning:
             # Another request may have scanned while this one waited for the lock.
-            if now != self._checked_at and await asyncio.to_thread(self._scan):
-                for forget in self._caches:
-                    forget()
+            if now != self._checked_at:
+                await asyncio.to_thread(self._scan)
             self._checked_at = now
 
-    def _scan(self) -> bool:
-        """Find the blocks of blocked archives; return whether they have changed."""
+    def _scan(self) -> None:
+        """Find the blocks of blocked archives."""
         guard = self._guard
         state = (guard.policy.version, guard.catalog.last_change(), self._archives.newest())
         if state == self._state:
-            return False
+            return
         files = [(sha256, sha256, "") for sha256 in guard.policy.by_hash]
         files += self._suspects()
         blocked = {}
@@ -215,14 +212,12 @@ class BlockedContent:
             if notice and notice.kind is NoticeKind.BLOCKED and not sha256.startswith("url-"):
                 reason = "" if self._is_private(sha256) else notice.message
                 blocked[sha256] = reason, self._roots_of(sha256)
-        is_changed = blocked != self._blocked
         # Only then, because this hides the chunks again that `note_links` has released.
-        if is_changed:
+        if blocked != self._blocked:
             pairs = [(root, reason) for reason, roots in blocked.values() for root in roots]
             self._roots = {root.multihash: reason for root, reason in pairs}
             self._parts = {part: reason for root, reason in pairs for part in self._below(root)}
         self._state, self._blocked = state, blocked
-        return is_changed
 
     def _suspects(self) -> Iterator[tuple[str, str, str]]:
         """Yield the files that may be blocked by name, as `Guard.known_files` does."""

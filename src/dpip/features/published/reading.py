@@ -85,7 +85,7 @@ def resolve(settings: Settings, store: Blockstore, address: str) -> CID:
     if path.mutable:
         _look_up(settings, path.root, gateways)
     dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
-    source = ContentSource(store, ipfs_content.records(settings), time.time_ns, dns)
+    source = ContentSource(store, ipfs_content.records(settings), dns=dns)
     root, segments, _ = resolve_names(source, path)
     return unixfs.resolve(store, root, segments).cid
 

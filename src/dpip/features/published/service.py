@@ -18,7 +18,7 @@ from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.layer import FollowedLayer
 from dpip.features.published.republish import RENEWAL_INTERVAL, renew
 from dpip.home import Home
-from dpip.ipfs.gateway import GatewayServer
+from dpip.ipfs.gateway import ContentSource, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.node.access.policy import Access, Route
 from dpip.node.lifecycle import RELOAD_INTERVAL
@@ -135,14 +135,13 @@ class PublishedService(Service):
             archive = self._core.stored.contents.published_as(root)
             return None if archive is None else f"/files/{archive.sha256}/{archive.filename}"
 
-        gateway = GatewayServer(
+        source = ContentSource(
             view.blocks,
             ipfs_content.records(settings),
             dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
             other_url=file_url,
         )
-        self._core.access.block_caches.append(gateway.forget)
-        return gateway.answer
+        return partial(serve, source)
 
 
 def head_names(settings: Settings) -> Iterator[CID]:

@@ -1,6 +1,6 @@
 """HTTP servers for IPFS content (https://specs.ipfs.tech/http-gateways/).
 
-`GatewayServer` answers requests for the trustless gateway (blocks, CAR files and IPNS records,
+`serve` answers requests for the trustless gateway (blocks, CAR files and IPNS records,
 which clients verify) and the path gateway (files and directories, for clients that trust the
 server). Inside it, `dispatch.answer` turns a `GatewayRequest` into a `GatewayResponse` without
 Starlette. `DelegatedRouter` tells clients who has a block. The client is in `remote`.
@@ -9,13 +9,13 @@ Starlette. `DelegatedRouter` tells clients who has a block. The client is in `re
 from .content import ContentSource, resolve_names
 from .request import ContentPath
 from .routing import DelegatedRouter, RoutingPeer
-from .server import GatewayServer
+from .server import serve
 
 __all__ = [
     "ContentPath",
     "ContentSource",
     "DelegatedRouter",
-    "GatewayServer",
     "RoutingPeer",
     "resolve_names",
+    "serve",
 ]

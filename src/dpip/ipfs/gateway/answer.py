@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from dataclasses import dataclass
 from email.utils import formatdate
 from http import HTTPStatus
@@ -43,29 +42,17 @@ SHARED_HEADERS = {
 class GatewayResponse:
     """Status, headers and body: bytes, or a stream of pieces.
 
-    `length` is the size of a body that is not plain bytes, if known. `is_final` is False if the
-    response would change when a missing block arrives; it must not be cached.
+    `length` is the size of a body that is not plain bytes, if known.
     """
 
     status: int
     headers: dict[str, str]
     body: bytes | Iterator[bytes] = b""
     length: int | None = None
-    is_final: bool = True
 
 
-def buffered(pieces: Iterator[bytes]) -> bytes | Iterator[bytes]:
-    """Join small pieces of a stream. A short stream is returned as bytes."""
-    joined = _joined(pieces)
-    first = next(joined, b"")
-    try:
-        second = next(joined, None)
-    except IpfsError as error:
-        return _flush_and_raise(first, error)
-    return first if second is None else itertools.chain((first, second), joined)
-
-
-def _joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
+def joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    """Join the small pieces of a stream."""
     pending: list[bytes] = []
     size = 0
     try:
@@ -75,16 +62,12 @@ def _joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
             if size >= PIECE:
                 yield b"".join(pending) if len(pending) > 1 else piece
                 pending, size = [], 0
-    except IpfsError as error:
-        yield from _flush_and_raise(b"".join(pending), error)
+    except IpfsError:
+        # Clients can use the data before a missing block.
+        yield b"".join(pending)
+        raise
     if pending:
         yield b"".join(pending)
-
-
-def _flush_and_raise(last: bytes, error: IpfsError) -> Iterator[bytes]:
-    """Yield the data before a missing block, which clients can use, then raise the error."""
-    yield last
-    raise error
 
 
 @dataclass(frozen=True, slots=True)

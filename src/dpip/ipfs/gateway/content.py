@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -31,11 +32,14 @@ class Unresolvable(IpfsError):
 
 @dataclass(frozen=True, slots=True)
 class ContentSource:
-    """A block store and IPNS records. `clock` returns nanoseconds since 1970."""
+    """A block store and IPNS records. `clock` returns nanoseconds since 1970.
+
+    `dns` resolves domain names.
+    """
 
     store: Blockstore
     records: RecordStore
-    clock: Callable[[], int]
+    clock: Callable[[], int] = time.time_ns
     dns: DnsLinks | None = None
     other_url: Callable[[CID], str | None] = lambda _: None
     """Returns where clients can get an archive that cannot be read now."""

@@ -16,10 +16,10 @@ from ..unixfs import dag
 from ..wrappers import BlockstoreWrapper
 from .answer import (
     GatewayResponse,
-    buffered,
     disposition,
     error_response,
     etag_matches,
+    joined,
     not_modified,
 )
 from .content import ContentRequest, ContentSource, Unresolvable, roots_header
@@ -70,7 +70,7 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     headers["etag"] = _car_etag(target, options)
     if etag_matches(target.request.header("if-none-match"), headers["etag"]):
         return not_modified(headers)
-    recorded, is_final = RecordingBlockstore(source.store), True
+    recorded = RecordingBlockstore(source.store)
     try:
         resolved = dag.resolve(recorded, target.root, target.segments)
         if inline(resolved.cid) is None and not source.store.has(resolved.cid):
@@ -80,7 +80,7 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     except NotFound:
         if not recorded.blocks:
             raise
-        resolved, is_final = None, False
+        resolved = None
     roots = (target.root,) if resolved is None else resolved.roots
     headers |= {
         "content-type": options.content_type,
@@ -88,14 +88,14 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
         "x-ipfs-roots": ",".join(map(str, roots)),
     }
     if target.request.method == "HEAD":
-        return GatewayResponse(HTTPStatus.OK, headers, is_final=is_final)
+        return GatewayResponse(HTTPStatus.OK, headers)
     if resolved is None:
         proof = b"".join(car.write([EMPTY_ROOT], recorded.blocks))
-        return GatewayResponse(HTTPStatus.OK, headers, proof, is_final=is_final)
+        return GatewayResponse(HTTPStatus.OK, headers, proof)
     found = select(
         source.store, resolved, options.scope, options.byte_range, duplicates=options.duplicates
     )
-    return GatewayResponse(HTTPStatus.OK, headers, buffered(car.write([resolved.cid], found)))
+    return GatewayResponse(HTTPStatus.OK, headers, joined(car.write([resolved.cid], found)))
 
 
 def record(source: ContentSource, request: GatewayRequest, path: ContentPath) -> GatewayResponse:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from ..blockstore import Blockstore
 
 SMALL = 256 * 1024
-"""Maximum size of files that are read at once and can be cached, in bytes."""
+"""Maximum size of files that are read at once, in bytes."""
 _DATA_CODECS = frozenset({JSON, CBOR, DAG_JSON, DAG_CBOR})
 # The system's tables are not used, so that a file has the same type on all machines.
 _MEDIA_TYPES = mimetypes.MimeTypes(filenames=())

@@ -181,8 +181,7 @@ class Policy:
             case Access.FILES:
                 return self._access.files(self._rules.guard_files(OWN_INDEX, by_caller))
             case Access.BLOCKS:
-                blocks = self._access.blocks(full, public, self._clear_caches)
-                return self._rules.guard_gateway(blocks, self._clear_caches)
+                return self._rules.guard_gateway(self._access.blocks(full, public))
             case Access.ADMIN:
                 return for_admin
 
@@ -206,10 +205,6 @@ class Policy:
             return without_sharing(await answer())
         # This very request may make the node find a login in the keyring.
         return await checked_throughout(answer(), require_admission)
-
-    def _clear_caches(self) -> None:
-        for forget in self._access.block_caches:
-            forget()
 
 
 def nothing_at(request: Request) -> FileNotFound:

@@ -53,8 +53,6 @@ class PackageAccess:
         self.index = index
         self.tokens: Sequence[Callable[[str], bool]] = ()
         """Who knows valid tokens besides the owner's."""
-        self.block_caches: list[Callable[[], None]] = []
-        """Each is called to clear a cache when blocks become private or are blocked."""
         self.readers = Readers(
             settings.private_readers, self._is_token, partial(has_session, owner)
         )
@@ -87,16 +85,11 @@ class PackageAccess:
         owner_files = self.index.private_files.owner_files
         return RestrictedFiles(files, owner_files.__contains__, self.copies.release)
 
-    def blocks(
-        self, full: Handler, public: Handler, forget: Callable[[], None] = lambda: None
-    ) -> Handler:
-        """Return a handler that is `full` for readers, and `public` for everybody else.
-
-        `forget` drops the cached answers of `public`. It is called when more files became private.
-        """
+    def blocks(self, full: Handler, public: Handler) -> Handler:
+        """Return a handler that is `full` for readers, and `public` for everybody else."""
         private_files, readers = self.index.private_files, self.readers
         return BlockAccessControl(
-            private_files, readers, self.public_blocks.has, full=full, public=public, forget=forget
+            private_files, readers, self.public_blocks.has, full=full, public=public
         ).answer
 
 
@@ -197,24 +190,18 @@ class BlockAccessControl:
         *,
         full: Handler,
         public: Handler,
-        forget: Callable[[], None],
     ) -> None:
         self._private_files = private_files
         self._readers = readers
         self._is_public = is_public
         self._full = full
         self._public = public
-        self._forget = forget
-        self._stamp = 0
 
     async def answer(self, request: Request) -> Response:
         """Answer one request."""
         if not self._private_files:
             return await self._full(request)
         await asyncio.to_thread(self._private_files.scan_blocks)
-        if self._stamp != self._private_files.version:
-            self._stamp = self._private_files.version
-            self._forget()
         if not self._readers.is_allowed(request):
             return await self._public(request)
         is_public = await asyncio.to_thread(self._leads_to_public, request["path"])
