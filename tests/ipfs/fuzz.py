@@ -32,7 +32,6 @@ from dpip.ipfs.disk import frames
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.recipes import exporter, importer, plan
-from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs import nodes as unixfs
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher, Profile
@@ -89,7 +88,6 @@ def readers() -> list[Reader]:
         Reader("dag-pb", nodes, dagpb.decode),
         Reader("unixfs", nodes, lambda b: unixfs.read(CID.of(b, DAG_PB), b)),
         Reader("dag-cbor", [cbor], dagcbor.decode),
-        Reader("dag-json", [b'{"a":[1,{"/":"bafkqaaa"}],"b":null}'], dag.read_json),
         Reader("car", [cars], lambda b: list(car.read(io.BytesIO(b)))),
         Reader("ipns", [record], lambda b: ipns.verify(b, key.name, 0)),
         Reader("key", [key.to_protobuf()], PrivateKey.from_protobuf),

@@ -4,9 +4,9 @@ import pytest
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.car import ByteRange, Scope, select
-from dpip.ipfs.cid import CID, DAG_CBOR, DAG_JSON
+from dpip.ipfs.cid import CID, DAG_CBOR
 from dpip.ipfs.codecs import dagcbor
-from dpip.ipfs.errors import InvalidBlock, InvalidPath, LimitExceeded, NoLink, NotFound
+from dpip.ipfs.errors import InvalidPath, LimitExceeded, NoLink, NotFound
 from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs.directory import MAX_PLAIN, Directory
 
@@ -39,25 +39,17 @@ def test_paths_go_through_directories(max_plain: int) -> None:
         dag.resolve(store, root, ["sub", "other", "x"])
 
 
-def test_paths_go_through_cbor_and_json() -> None:
-    json_block = b'{"list":[{"/":"%s"},1]}' % str(HELLO).encode()
-    json_cid = CID.of(json_block, DAG_JSON)
-    cbor = dagcbor.encode({"a": {"link": json_cid, "n": 1}})
+def test_paths_go_through_cbor() -> None:
+    cbor = dagcbor.encode({"a": {"list": [HELLO, 1], "n": 1}})
     root = CID.of(cbor, DAG_CBOR)
-    store = MemoryBlockstore(
-        [Block(root, cbor), Block(json_cid, json_block), Block(HELLO, b"hello")]
-    )
-    assert dag.resolve(store, root, ["a", "link", "list", "0"]).cid == HELLO
-    assert dag.resolve(store, root, ["a", "n"]).remainder == ("a", "n")
-    for missing in (["b"], ["a", "link", "list", "7"], ["a", "n", "x"]):
+    store = MemoryBlockstore([Block(root, cbor), Block(HELLO, b"hello")])
+    assert dag.resolve(store, root, ["a", "list", "0"]).cid == HELLO
+    assert dag.resolve(store, root, ["a", "n"]).cid == root
+    for missing in (["b"], ["a", "list", "7"], ["a", "n", "x"]):
         with pytest.raises(NoLink):
             dag.resolve(store, root, missing)
-    assert dag.children(root, cbor) == [json_cid]
-    assert [block.cid for block in select(store, dag.ResolvedPath(root, (root,)))] == [
-        root,
-        json_cid,
-        HELLO,
-    ]
+    assert dag.children(root, cbor) == [HELLO]
+    assert [block.cid for block in select(store, dag.ResolvedPath(root, (root,)))] == [root, HELLO]
 
 
 def test_split_reads_content_paths() -> None:
@@ -67,12 +59,6 @@ def test_split_reads_content_paths() -> None:
             dag.split(path)
     with pytest.raises(LimitExceeded):
         dag.split(f"{HELLO}" + "/a" * 1000)
-
-
-@pytest.mark.parametrize("data", [b"{", b'{"/":"nope"}', b"[" * 100_000])
-def test_broken_json_is_an_invalid_block(data: bytes) -> None:
-    with pytest.raises(InvalidBlock):
-        dag.read_json(data)
 
 
 @pytest.mark.parametrize(("scope", "count"), [("block", 3), ("entity", 3), ("all", 3)])

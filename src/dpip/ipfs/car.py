@@ -200,14 +200,17 @@ class ByteRange:
     @classmethod
     def parse(cls, text: str) -> ByteRange:
         """Parse `from:to`, where `to` may be `*`. Raises InvalidArgument."""
-        first, colon, last = text.partition(":")
+        first, _, last = text.partition(":")
         try:
             found = cls(int(first), None if last == "*" else int(last))
         except ValueError:
             raise InvalidArgument(f"invalid entity-bytes {text!r}, expected from:to") from None
-        if not colon or (found.last is not None and found.first >= 0 > found.last and not first):
-            raise InvalidArgument(f"invalid entity-bytes {text!r}, expected from:to")
-        if found.last is not None and _same_sign(found) and found.first > found.last:
+        # Positions from different ends cannot be compared before the size is known.
+        if (
+            found.last is not None
+            and found.first > found.last
+            and (found.first < 0) == (found.last < 0)
+        ):
             raise InvalidArgument(f"entity-bytes {text!r} ends before it begins")
         return found
 
@@ -218,10 +221,6 @@ class ByteRange:
             return start, size
         last = self.last if self.last >= 0 else size + self.last
         return start, min(last + 1, size)
-
-
-def _same_sign(found: ByteRange) -> bool:
-    return found.last is not None and (found.first >= 0) == (found.last >= 0)
 
 
 def select(

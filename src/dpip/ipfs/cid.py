@@ -18,9 +18,6 @@ RAW = 0x55
 DAG_PB = 0x70
 DAG_CBOR = 0x71
 LIBP2P_KEY = 0x72
-DAG_JSON = 0x0129
-JSON = 0x0200
-CBOR = 0x51
 
 IDENTITY = 0x00
 SHA2_256 = 0x12
@@ -32,9 +29,6 @@ CODEC_NAMES = {
     DAG_PB: "dag-pb",
     DAG_CBOR: "dag-cbor",
     LIBP2P_KEY: "libp2p-key",
-    DAG_JSON: "dag-json",
-    JSON: "json",
-    CBOR: "cbor",
 }
 
 MAX_IDENTITY = 128

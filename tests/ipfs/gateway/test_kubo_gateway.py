@@ -44,12 +44,11 @@ QUESTIONS: list[tuple[str, dict[str, str]]] = [
     *(("/ipfs/{root}/sub/long", {"range": f"bytes={text}"}) for text in
       ("0-5", "5-", "-5", "0-5,7-9", "99999-", "0-99999", "990-2010")),
     *((f"/ipfs/{path}", {}) for path in
-      ("{root}/sub", "{root}/sub?a=b", "{site}/", "{root}/symlink", "{root}/nope", "{data}",
-       "{absent}", "nope", "ipfs/{hello}", "{root}/sub/hello.txt/x", "?uri=ipfs%3A%2F%2F{hello}")),
+      ("{root}/sub", "{root}/sub?a=b", "{site}/", "{root}/symlink", "{root}/nope",
+       "{absent}", "nope", "{root}/sub/hello.txt/x")),
     ("/ipfs/{absent}", {"cache-control": "only-if-cached"}),
     ("/ipfs/{hello}", {"cache-control": "only-if-cached"}),
     ("/ipfs/{root}", {"service-worker": "script"}),
-    ("/ipfs/{data}?format=dag-json", {}),
     ("/ipns/{name}/", {}), ("/ipns/{name}/hello.txt", {}), ("/ipns/{name}?format=raw", {}),
     ("/ipns/{name}?format=car&dag-scope=block", {}), ("/ipns/{name}?format=ipns-record", {}),
     ("/ipns/{name}/x?format=ipns-record", {}),
@@ -140,7 +139,8 @@ def test_responses_for_conformance_fixtures(world: World, kubo: Kubo) -> None:
             part = f"{url}?format=car&dag-scope=entity&entity-bytes="
             questions = [part + "0:0", part + "1024:*"]
             questions += [f"{url}?format=raw", f"{url}?format=car&dag-scope=block"]
-            questions += [url, f"{url}?format=car"] if whole else []
+            questions += [f"{url}?format=car"] if whole else []
+            questions += [url] if whole and not url.endswith("/document") else []
             for question in questions:
                 if "entity-bytes=1024" in question and not whole:
                     continue

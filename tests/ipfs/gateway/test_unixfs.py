@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
 import pytest
@@ -9,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.ipfs.gateway.asking import LONG
 
-from dpip.ipfs.cid import DAG_JSON
 from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
+from dpip.ipfs.errors import InvalidArgument
 from dpip.ipfs.gateway.ranges import parse_range
 from dpip.ipfs.unixfs.nodes import DIRECTORY
 
@@ -111,11 +112,11 @@ def test_paths_are_normalized_by_redirect(world: World, asked: str, tidy: str) -
     assert (reply.status, reply.headers["location"]) == (307, tidy.format(**world.cids))
 
 
-def test_data_blocks_are_not_converted(world: World) -> None:
-    assert world.ask("/ipfs/{data}").headers["content-type"] == "application/vnd.ipld.dag-cbor"
-    assert world.ask("/ipfs/{data}?format=dag-json").status == 406
-    assert world.ask("/ipfs/{data}/n").status == 501
-    assert world.ask("/ipfs/{hello}?format=dag-json").status == 406
+def test_only_unixfs_is_deserialized(world: World) -> None:
+    assert world.ask("/ipfs/{data}").status == world.ask("/ipfs/{data}/n").status == 501
+    assert world.ask("/ipfs/{data}/file").body == b"hello world"
+    assert world.ask("/ipfs/{hello}?format=dag-json").status == 400
+    assert world.ask("/ipfs/{hello}", accept="application/json").body == b"hello world"
 
 
 @pytest.mark.parametrize(
@@ -130,7 +131,6 @@ def test_data_blocks_are_not_converted(world: World) -> None:
         ("/ipns/not.a.key", 400),
         ("/ipns/nokey", 500),
         ("/ipfs/{root}?format=car;x", 301),
-        ("/ipfs/{hello}?uri=http://x", 400),
     ],
 )
 def test_failures(world: World, path: str, status: int) -> None:
@@ -138,11 +138,6 @@ def test_failures(world: World, path: str, status: int) -> None:
 
 
 def test_redirections(world: World) -> None:
-    cids = world.cids
-    reply = world.ask("/ipfs/ipfs/{hello}?a=b")
-    assert (reply.status, reply.headers["location"]) == (301, f"/ipfs/{cids['hello']}?a=b")
-    reply = world.ask("/ipfs/?uri=ipfs%3A%2F%2F{hello}%2Fx%3Fy")
-    assert (reply.status, reply.headers["location"]) == (301, f"/ipfs/{cids['hello']}/x?y")
     peer = "12D3KooWRBy97UB99e3J6hiPesre1MZeuNQvfan4gBziswrRJsNK"
     reply = world.ask(f"/ipns/{peer}/x")
     assert reply.status == 302
@@ -182,12 +177,6 @@ def test_tar_is_refused(world: World) -> None:
     assert world.ask("/ipfs/{hello}?format=tar").status == 400
 
 
-def test_dag_json_can_be_downloaded(world: World) -> None:
-    cid, _ = world.block(b"{}", DAG_JSON)
-    for query, kind in (("", "inline;"), ("?download=true", "attachment;")):
-        assert world.ask(f"/ipfs/{cid}{query}").headers["content-disposition"].startswith(kind)
-
-
 def test_large_files_are_streamed(world: World) -> None:
     data = LONG * 100
     cid, _ = world.add(data)
@@ -201,6 +190,6 @@ def test_large_files_are_streamed(world: World) -> None:
 @given(st.text(max_size=20), st.integers(0, 50))
 def test_any_range_header_is_parsed_or_rejected(text: str, size: int) -> None:
     for header in (text, "bytes=" + text):
-        found = parse_range(header, size)
-        if isinstance(found, tuple):
-            assert 0 <= found[0] < found[1] <= size
+        with contextlib.suppress(InvalidArgument):
+            start, stop = parse_range(header, size)
+            assert 0 <= start <= stop <= size

@@ -17,6 +17,7 @@ from ..errors import (
     NotFound,
     Unavailable,
 )
+from ..ipns.records import SECOND
 from .request import GO_SAFE, quote_path
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ SHARED_HEADERS = {
 class GatewayResponse:
     """Status, headers and body: bytes, or a stream of pieces.
 
-    `length` is the size of a body that is not plain bytes, if known.
+    `length` is the size of a stream, or of what HEAD leaves out, if known.
     """
 
     status: int
@@ -70,26 +71,17 @@ def joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
         yield b"".join(pending)
 
 
-@dataclass(frozen=True, slots=True)
-class CachePolicy:
-    """How long a response may be cached: forever, or for `max_age` seconds if not None."""
+def cache_headers(max_age: int | None, now: int) -> dict[str, str]:
+    """Return the headers for content that may be cached for `max_age` seconds; None is forever.
 
-    mutable: bool = False
-    max_age: int | None = None
-    resolved_at: float = 0.0
-    """When the IPNS name was resolved, in seconds since 1970."""
-
-    @property
-    def cache_control(self) -> str | None:
-        """Cache-Control header for content."""
-        if not self.mutable:
-            return IMMUTABLE
-        return f"public, max-age={self.max_age}" if self.max_age else None
-
-    @property
-    def last_modified(self) -> str | None:
-        """When the IPNS name was resolved; None for immutable content."""
-        return formatdate(self.resolved_at, usegmt=True) if self.mutable else None
+    `now` is when its name was resolved, in nanoseconds since 1970.
+    """
+    if max_age is None:
+        return {"cache-control": IMMUTABLE}
+    headers = {"last-modified": formatdate(now / SECOND, usegmt=True)}
+    if max_age:
+        headers["cache-control"] = f"public, max-age={max_age}"
+    return headers
 
 
 STATUSES: tuple[tuple[type[IpfsError], HTTPStatus], ...] = (
@@ -123,24 +115,13 @@ def redirect(status: HTTPStatus, location: str) -> GatewayResponse:
     )
 
 
-def redirect_to_slash(request: GatewayRequest) -> GatewayResponse:
-    """Redirect to the same path with a slash at its end."""
-    query = f"?{request.raw_query}" if request.raw_query else ""
-    location = quote_path(request.path, "/$&+,:;=@") + "/" + query
-    return redirect(HTTPStatus.MOVED_PERMANENTLY, location)
-
-
-def not_modified(headers: dict[str, str]) -> GatewayResponse:
-    """Return a 304 response."""
+def not_modified(request: GatewayRequest, headers: dict[str, str]) -> GatewayResponse | None:
+    """Return a 304 response if the client has the ETag in `headers`, weak or strong; else None."""
+    known = {tag.strip().removeprefix("W/") for tag in request.header("if-none-match").split(",")}
+    if not known & {"*", headers["etag"].removeprefix("W/")}:
+        return None
     selected = {k: v for k, v in headers.items() if k in {"etag", "cache-control"}}
     return GatewayResponse(HTTPStatus.NOT_MODIFIED, selected)
-
-
-def etag_matches(header: str, etag: str) -> bool:
-    """Return whether If-None-Match contains an ETag. Weak and strong ones are equal."""
-    wanted = etag.removeprefix("W/")
-    options = (option.strip() for option in header.split(","))
-    return any(option == "*" or option.removeprefix("W/") == wanted for option in options)
 
 
 def disposition(kind: str, filename: str) -> str:

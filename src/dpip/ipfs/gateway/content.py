@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from .. import ipns
 from ..cid import CID
-from ..errors import InvalidPath, InvalidRecord, IpfsError, LimitExceeded
+from ..errors import InvalidPath, IpfsError, LimitExceeded
 from ..ipns.dnslink import DnsLinks, is_domain
 from ..ipns.keys import parse_name
 from ..unixfs import dag
-from .answer import CachePolicy
-from .formats import ResponseFormat
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from ..blockstore import Blockstore
     from ..ipns.record_stores import RecordStore
+    from .formats import ResponseFormat
     from .request import ContentPath, GatewayRequest
 
 MAX_NAMES = 32
@@ -47,25 +46,29 @@ class ContentSource:
 
 @dataclass(frozen=True, slots=True)
 class ContentRequest:
-    """A request for content: requested path, resolved immutable path, and format."""
+    """A request for content: the immutable path that it resolves to, and its format."""
 
     request: GatewayRequest
-    path: ContentPath
     root: CID
     segments: tuple[str, ...]
-    format: ResponseFormat = field(default_factory=ResponseFormat)
-    cache_policy: CachePolicy = field(default_factory=CachePolicy)
+    format: ResponseFormat
+    cache_headers: dict[str, str]
+
+    def headers(self, etag: str, roots: Sequence[CID]) -> dict[str, str]:
+        """Return the headers of all content. `roots` has a CID for each segment of the path."""
+        return {"etag": etag, "x-ipfs-roots": ",".join(map(str, roots)), **self.cache_headers}
 
 
 def resolve_names(
     source: ContentSource, path: ContentPath
-) -> tuple[CID, tuple[str, ...], CachePolicy]:
-    """Return the root, path segments and cache policy that a path resolves to now.
+) -> tuple[CID, tuple[str, ...], int | None]:
+    """Return the root and path segments that a path resolves to now, and for how many seconds.
 
-    Raises InvalidCid, or Unresolvable if a name has no valid record.
+    That is None for a path that never changes. Raises InvalidCid, or Unresolvable if a name has no
+    valid record.
     """
     if not path.mutable:
-        return CID.parse(path.root), path.segments, CachePolicy()
+        return CID.parse(path.root), path.segments, None
     now = source.clock()
     ages: list[int] = []
     target = f"/ipns/{path.root}"
@@ -78,8 +81,7 @@ def resolve_names(
         ages.append(age)
         tail = (*(part for part in rest.split("/") if part), *tail)
     root, segments = _target(target)
-    fresh = CachePolicy(mutable=True, max_age=min(ages), resolved_at=now / ipns.SECOND)
-    return root, (*segments, *tail), fresh
+    return root, (*segments, *tail), min(ages)
 
 
 def _follow(source: ContentSource, name: str, now: int) -> tuple[str, int]:
@@ -97,7 +99,7 @@ def _record(source: ContentSource, name: str, now: int) -> ipns.Record:
     try:
         record = source.records.get(parse_name(name))
         return ipns.verify(record.raw, parse_name(name), now)
-    except (InvalidRecord, IpfsError) as error:
+    except IpfsError as error:
         raise Unresolvable(f"failed to resolve /ipns/{name}: {error}") from None
 
 
@@ -106,8 +108,3 @@ def _target(value: str) -> tuple[CID, tuple[str, ...]]:
         return dag.split(value)
     except InvalidPath as error:
         raise Unresolvable(f"an IPNS record points to {error}") from None
-
-
-def roots_header(resolved: dag.ResolvedPath) -> str:
-    """Return the X-Ipfs-Roots header: one CID for each segment of the path."""
-    return ",".join(map(str, resolved.roots))

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import dataclasses
 import posixpath
 import re
-import urllib.parse
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
@@ -14,17 +12,9 @@ from ..errors import InvalidCid, IpfsError
 from ..ipns.keys import parse_name
 from ..unixfs import dag
 from . import trustless, unixfs
-from .answer import GatewayResponse, error_response, redirect, response_for_error
+from .answer import GatewayResponse, cache_headers, error_response, redirect, response_for_error
 from .content import ContentRequest, ContentSource, resolve_names
-from .formats import (
-    CAR,
-    FORMATS,
-    IPNS_RECORD,
-    RAW,
-    ResponseFormat,
-    content_location,
-    negotiate,
-)
+from .formats import CAR, IPNS_RECORD, RAW, ResponseFormat, content_location, negotiate
 from .request import ContentPath, quote_path
 
 if TYPE_CHECKING:
@@ -49,20 +39,13 @@ def answer(source: ContentSource, request: GatewayRequest) -> GatewayResponse:
 
 def _redirects(request: GatewayRequest) -> GatewayResponse | None:
     """Return the response if the URL and headers alone decide it, otherwise None."""
-    if request.query.get("uri"):
-        return _protocol_handler(request.query["uri"])
     normalized = _normalized_path(request.raw_path)
     if normalized is not None:
-        query = f"?{request.raw_query}" if request.raw_query else ""
-        return redirect(HTTPStatus.TEMPORARY_REDIRECT, normalized + query)
+        return redirect(HTTPStatus.TEMPORARY_REDIRECT, normalized + request.query_suffix)
     if request.header("service-worker") == "script" and _BARE_ROOT.fullmatch(request.path):
         return error_response(
             HTTPStatus.BAD_REQUEST, "service workers need a path that ends with /"
         )
-    if request.path.startswith(("/ipfs/ipfs/", "/ipfs/ipns/")):
-        intended = request.path.removeprefix("/ipfs")
-        ContentPath.parse(intended)
-        return redirect(HTTPStatus.MOVED_PERMANENTLY, _with_query(intended, request))
     if request.path.startswith("/ipns/"):
         return _canonical_name(request)
     return None
@@ -78,16 +61,6 @@ def _normalized_path(raw_path: str) -> str | None:
     return cleaned + "/" if raw_path.endswith("/") else cleaned
 
 
-def _protocol_handler(uri: str) -> GatewayResponse:
-    """Redirect `ipfs://…` and `ipns://…` URLs of registerProtocolHandler to their paths."""
-    found = urllib.parse.urlsplit(uri)
-    if found.scheme not in {"ipfs", "ipns"}:
-        return error_response(HTTPStatus.BAD_REQUEST, "uri must start with ipfs:// or ipns://")
-    query = f"?{found.query}" if found.query else ""
-    path = f"/{found.scheme}/{found.netloc}{found.path}{query}"
-    return redirect(HTTPStatus.MOVED_PERMANENTLY, path)
-
-
 def _canonical_name(request: GatewayRequest) -> GatewayResponse | None:
     """Redirect other spellings of an IPNS name to base36."""
     _, _, name, *rest = request.path.split("/")
@@ -98,11 +71,7 @@ def _canonical_name(request: GatewayRequest) -> GatewayResponse | None:
     if spelled == name:
         return None
     path = "/".join(("/ipns", spelled, *rest))
-    return redirect(HTTPStatus.FOUND, _with_query(path, request))
-
-
-def _with_query(path: str, request: GatewayRequest) -> str:
-    return quote_path(path) + (f"?{request.raw_query}" if request.raw_query else "")
+    return redirect(HTTPStatus.FOUND, quote_path(path) + request.query_suffix)
 
 
 def _answer(source: ContentSource, request: GatewayRequest, path: ContentPath) -> GatewayResponse:
@@ -112,14 +81,14 @@ def _answer(source: ContentSource, request: GatewayRequest, path: ContentPath) -
             return GatewayResponse(HTTPStatus.OK if cached else HTTPStatus.PRECONDITION_FAILED, {})
     chosen = negotiate(request)
     extra = {"x-ipfs-path": _path_header(path, request)}
-    location = content_location(request, chosen)
-    if location is not None:
+    if location := content_location(request, chosen):
         extra["content-location"] = location
     try:
         found = _by_format(source, request, path, chosen)
     except IpfsError as error:
         found = response_for_error(error)
-    return dataclasses.replace(found, headers={**extra, **found.headers})
+    found.headers.update(extra)
+    return found
 
 
 def _path_header(path: ContentPath, request: GatewayRequest) -> str:
@@ -133,17 +102,14 @@ def _by_format(
 ) -> GatewayResponse:
     if chosen.media_type == IPNS_RECORD:
         return trustless.record(source, request, path)
-    root, segments, cache_policy = resolve_names(source, path)
-    target = ContentRequest(request, path, root, segments, chosen, cache_policy)
-    match chosen.media_type:
-        case "" | "application/json" | "application/cbor":
-            return unixfs.deserialized(source, target)
-        case media_type if media_type in {FORMATS["dag-json"], FORMATS["dag-cbor"]}:
-            return unixfs.as_data(source, target)
-        case media_type if media_type == RAW:
-            return trustless.block(source, target)
-        case media_type if media_type == CAR:
-            return trustless.archive(source, target)
+    root, segments, max_age = resolve_names(source, path)
+    target = ContentRequest(request, root, segments, chosen, cache_headers(max_age, source.clock()))
+    if not chosen.media_type:
+        return unixfs.deserialized(source, target)
+    if chosen.media_type == RAW:
+        return trustless.block(source, target)
+    if chosen.media_type == CAR:
+        return trustless.archive(source, target)
     return error_response(HTTPStatus.BAD_REQUEST, f"unsupported format {chosen.media_type!r}")
 
 

@@ -15,20 +15,18 @@ if TYPE_CHECKING:
 RAW = "application/vnd.ipld.raw"
 CAR = "application/vnd.ipld.car"
 TAR = "application/x-tar"
-"""Recognized only to be refused: a client must not take a file for a tar of it."""
 IPNS_RECORD = "application/vnd.ipfs.ipns-record"
 FORMATS = {
     "raw": RAW,
     "car": CAR,
+    "ipns-record": IPNS_RECORD,
+    # These are recognized only to be refused: a client must not take a file for one of them.
     "tar": TAR,
-    "json": "application/json",
-    "cbor": "application/cbor",
     "dag-json": "application/vnd.ipld.dag-json",
     "dag-cbor": "application/vnd.ipld.dag-cbor",
-    "ipns-record": IPNS_RECORD,
 }
 _NAMES = {media_type: name for name, media_type in FORMATS.items()}
-_EXPLICIT = ("application/vnd.ipld", "application/vnd.ipfs", TAR, FORMATS["json"], FORMATS["cbor"])
+_EXPLICIT = ("application/vnd.ipld", "application/vnd.ipfs", TAR)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,10 +41,10 @@ class ResponseFormat:
 class CarOptions:
     """Which blocks a CAR response contains, and in which order."""
 
-    scope: Scope = "all"
-    byte_range: ByteRange | None = None
-    order: str = "dfs"
-    duplicates: bool = False
+    scope: Scope
+    byte_range: ByteRange | None
+    order: str
+    duplicates: bool
 
     @property
     def content_type(self) -> str:

@@ -4,38 +4,52 @@ from __future__ import annotations
 
 import re
 from http import HTTPStatus
+from typing import TYPE_CHECKING
 
+from ..errors import InvalidArgument
 from .answer import GatewayResponse, error_response
 
-_RANGE = re.compile(r"\s*(?:(\d{1,18})-(\d{0,18})|-(\d{1,18}))\s*\Z", re.ASCII)
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from .request import GatewayRequest
+
+_RANGE = re.compile(r"\s*bytes\s*=\s*(?:(\d{1,18})-(\d{0,18})|-(\d{1,18}))\s*(,|\Z)", re.ASCII)
 
 
-def parse_range(header: str, size: int) -> tuple[int, int] | GatewayResponse | None:
-    """Return start and stop of the requested range, None for the whole body, or an error response.
+def ranged(
+    request: GatewayRequest,
+    headers: dict[str, str],
+    size: int,
+    read: Callable[[int, int], bytes | Iterator[bytes]],
+) -> GatewayResponse:
+    """Return content of `size` bytes, or the requested range. `read` gets its start and stop.
 
-    An invalid header gives 400, an empty range 416.
+    Raises InvalidArgument for an invalid range.
     """
-    if not header:
-        return None
-    unit, equals, options = header.partition("=")
-    found = _RANGE.match(options.split(",")[0])
-    if not equals or unit.strip() != "bytes" or found is None:
-        return error_response(HTTPStatus.BAD_REQUEST, f"invalid range request: {header[:100]!r}")
-    first, last, suffix = found.groups()
-    if first is None:
-        start, stop = max(0, size - int(suffix)), size
-    else:
-        start, stop = int(first), min(int(last) + 1, size) if last else size
-        if last and int(last) < start:
-            return error_response(
-                HTTPStatus.BAD_REQUEST, f"invalid range request: {header[:100]!r}"
+    status, start, stop = HTTPStatus.OK, 0, size
+    headers["accept-ranges"] = "bytes"
+    if request.header("range") and request.header("if-range") in {"", headers["etag"]}:
+        start, stop = parse_range(request.header("range"), size)
+        if start < stop:
+            status = HTTPStatus.PARTIAL_CONTENT
+            headers["content-range"] = f"bytes {start}-{stop - 1}/{size}"
+        elif size:
+            refused = error_response(
+                HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE, "range not satisfiable"
             )
-    if size == 0:
-        return None
-    if start >= stop:
-        refused = error_response(
-            HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE, "range not satisfiable"
-        )
-        refused.headers["content-range"] = f"bytes */{size}"
-        return refused
-    return start, stop
+            refused.headers["content-range"] = f"bytes */{size}"
+            return refused
+    body = b"" if request.method == "HEAD" else read(start, stop)
+    return GatewayResponse(status, headers, body, stop - start)
+
+
+def parse_range(header: str, size: int) -> tuple[int, int]:
+    """Return start and stop of a range, cut at `size`. Raises InvalidArgument."""
+    found = _RANGE.match(header)
+    if found is None or (found[2] and int(found[2]) < int(found[1])):
+        raise InvalidArgument(f"invalid range request: {header[:100]!r}")
+    first, last, suffix, _ = found.groups()
+    if suffix:
+        return max(0, size - int(suffix)), size
+    return min(int(first), size), min(int(last) + 1, size) if last else size

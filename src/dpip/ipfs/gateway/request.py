@@ -22,7 +22,8 @@ class GatewayRequest:
     method: str
     path: str
     raw_path: str
-    raw_query: str
+    query_suffix: str
+    """The query as it was sent, with its question mark; empty without one."""
     query: dict[str, str]
     headers: dict[str, str]
 
@@ -37,7 +38,8 @@ class GatewayRequest:
             name, value = raw_name.decode("latin-1"), raw_value.decode("latin-1")
             merged[name] = f"{merged[name]}, {value}" if name in merged else value
         path = urllib.parse.unquote(text, errors="surrogateescape")
-        return cls(request.method, path, text, raw_query, dict(reversed(pairs)), merged)
+        suffix = f"?{raw_query}" if raw_query else ""
+        return cls(request.method, path, text, suffix, dict(reversed(pairs)), merged)
 
     def header(self, name: str) -> str:
         """Return a header, or an empty string. Repeated headers are joined by commas."""
@@ -72,11 +74,6 @@ class ContentPath:
     def mutable(self) -> bool:
         """Whether the path can point to other content later."""
         return self.namespace == "ipns"
-
-    @property
-    def filename(self) -> str:
-        """The last segment, or an empty string for the root."""
-        return self.segments[-1] if self.segments else ""
 
     def __str__(self) -> str:
         return "/".join(("", self.namespace, self.root, *self.segments))

@@ -8,23 +8,15 @@ from typing import TYPE_CHECKING
 
 from .. import car, ipns
 from ..blockstore import Block
-from ..car import select
 from ..cid import CID, inline
 from ..errors import IpfsError, NoLink, NotFound
 from ..ipns.keys import parse_name
 from ..unixfs import dag
 from ..wrappers import BlockstoreWrapper
-from .answer import (
-    GatewayResponse,
-    disposition,
-    error_response,
-    etag_matches,
-    joined,
-    not_modified,
-)
-from .content import ContentRequest, ContentSource, Unresolvable, roots_header
-from .formats import CAR, IPNS_RECORD, RAW, CarOptions, car_options
-from .ranges import parse_range
+from .answer import GatewayResponse, disposition, error_response, joined, not_modified
+from .content import ContentRequest, ContentSource, Unresolvable
+from .formats import IPNS_RECORD, RAW, CarOptions, car_options
+from .ranges import ranged
 
 if TYPE_CHECKING:
     from ..blockstore import Blockstore
@@ -38,24 +30,14 @@ def block(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     """Return the block at the end of the path, or the requested range of it."""
     resolved = dag.resolve(source.store, target.root, target.segments)
     cid = resolved.cid
-    headers = _common(target, f"{cid}.bin")
-    headers["etag"] = f'"{cid}.raw"'
-    headers["x-ipfs-roots"] = roots_header(resolved)
-    if etag_matches(target.request.header("if-none-match"), headers["etag"]):
-        return not_modified(headers)
-    data = inline(cid)
-    size = source.store.size(cid) if data is None else len(data)
-    wanted = parse_range(target.request.header("range"), size)
-    if isinstance(wanted, GatewayResponse):
-        return wanted
-    headers |= {"content-type": RAW, "accept-ranges": "bytes"}
-    start, stop = wanted or (0, size)
-    if wanted is not None:
-        headers["content-range"] = f"bytes {start}-{stop - 1}/{size}"
-    status = HTTPStatus.OK if wanted is None else HTTPStatus.PARTIAL_CONTENT
-    if target.request.method == "HEAD":
-        return GatewayResponse(status, headers, b"", stop - start)
-    return GatewayResponse(status, headers, dag.get(source.store, cid)[start:stop])
+    headers = target.headers(f'"{cid}.raw"', resolved.roots)
+    headers |= _download_headers(target.request, RAW, f"{cid}.bin")
+    return not_modified(target.request, headers) or ranged(
+        target.request,
+        headers,
+        dag.block_size(source.store, cid),
+        lambda start, stop: dag.get(source.store, cid)[start:stop],
+    )
 
 
 def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
@@ -66,10 +48,6 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     """
     options = car_options(target.request, target.format)
     name = f"{target.root}_{target.segments[-1]}.car" if target.segments else f"{target.root}.car"
-    headers = _common(target, name)
-    headers["etag"] = _car_etag(target, options)
-    if etag_matches(target.request.header("if-none-match"), headers["etag"]):
-        return not_modified(headers)
     recorded = RecordingBlockstore(source.store)
     try:
         resolved = dag.resolve(recorded, target.root, target.segments)
@@ -82,17 +60,14 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
             raise
         resolved = None
     roots = (target.root,) if resolved is None else resolved.roots
-    headers |= {
-        "content-type": options.content_type,
-        "accept-ranges": "none",
-        "x-ipfs-roots": ",".join(map(str, roots)),
-    }
-    if target.request.method == "HEAD":
-        return GatewayResponse(HTTPStatus.OK, headers)
+    headers = target.headers(_car_etag(target, options), roots) | {"accept-ranges": "none"}
+    headers |= _download_headers(target.request, options.content_type, name)
+    if unchanged := not_modified(target.request, headers):
+        return unchanged
     if resolved is None:
         proof = b"".join(car.write([EMPTY_ROOT], recorded.blocks))
         return GatewayResponse(HTTPStatus.OK, headers, proof)
-    found = select(
+    found = car.select(
         source.store, resolved, options.scope, options.byte_range, duplicates=options.duplicates
     )
     return GatewayResponse(HTTPStatus.OK, headers, joined(car.write([resolved.cid], found)))
@@ -118,15 +93,8 @@ def record(source: ContentSource, request: GatewayRequest, path: ContentPath) ->
         "etag": f'"{hashlib.blake2b(found.raw, digest_size=8).hexdigest()}"',
         "cache-control": f"public, max-age={age}",
     }
-    if etag_matches(request.header("if-none-match"), headers["etag"]):
-        return not_modified(headers)
-    filename = request.query.get("filename") or f"{path.root}.ipns-record"
-    headers |= {
-        "content-type": IPNS_RECORD,
-        "content-disposition": disposition("attachment", filename),
-        "x-content-type-options": "nosniff",
-    }
-    return GatewayResponse(HTTPStatus.OK, headers, found.raw)
+    headers |= _download_headers(request, IPNS_RECORD, f"{path.root}.ipns-record")
+    return not_modified(request, headers) or GatewayResponse(HTTPStatus.OK, headers, found.raw)
 
 
 class RecordingBlockstore(BlockstoreWrapper):
@@ -143,17 +111,13 @@ class RecordingBlockstore(BlockstoreWrapper):
         return data
 
 
-def _common(target: ContentRequest, filename: str) -> dict[str, str]:
-    name = target.request.query.get("filename") or filename
-    headers = {
-        "content-disposition": disposition("attachment", name),
+def _download_headers(request: GatewayRequest, media_type: str, name: str) -> dict[str, str]:
+    """Return the headers that make a browser save a response, by default under `name`."""
+    return {
+        "content-type": media_type,
+        "content-disposition": disposition("attachment", request.query.get("filename") or name),
         "x-content-type-options": "nosniff",
     }
-    if target.cache_policy.cache_control:
-        headers["cache-control"] = target.cache_policy.cache_control
-    if target.cache_policy.last_modified:
-        headers["last-modified"] = target.cache_policy.last_modified
-    return headers
 
 
 def _car_etag(target: ContentRequest, options: CarOptions) -> str:
@@ -161,4 +125,4 @@ def _car_etag(target: ContentRequest, options: CarOptions) -> str:
     path = "/".join((str(target.root), *target.segments)).encode("utf-8", "surrogateescape")
     what = f"{options.content_type} {options.byte_range}".encode()
     digest = hashlib.blake2b(path + b"\0" + what, digest_size=6).hexdigest()
-    return f'W/"{options.scope}-{target.root}.{CAR.rpartition(".")[2]}.{digest}"'
+    return f'W/"{options.scope}-{target.root}.car.{digest}"'

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import urllib.parse
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ..cid import CBOR, CID, DAG_CBOR, DAG_JSON, DAG_PB, JSON, RAW, inline
+from ..cid import CID, DAG_CBOR, DAG_PB, RAW, inline
 from ..codecs import dagcbor, dagpb
 from ..errors import InvalidBlock, InvalidCid, InvalidPath, LimitExceeded, NoLink
 from . import hamt, nodes
@@ -18,7 +17,6 @@ if TYPE_CHECKING:
     from ..blockstore import Blockstore
 
 MAX_SEGMENTS = 512
-_LEAF_CODECS = frozenset({RAW, CBOR, JSON})
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,20 +24,24 @@ class ResolvedPath:
     """Result of path resolution.
 
     `roots` has the block for each segment of the path. `before` has all blocks that must be read to
-    get to `cid`, including directory shards. `remainder` has the segments that continue inside the
-    block.
+    get to `cid`, including directory shards.
     """
 
     cid: CID
     roots: tuple[CID, ...]
     before: tuple[CID, ...] = ()
-    remainder: tuple[str, ...] = ()
 
 
 def get(store: Blockstore, cid: CID) -> bytes:
     """Return a block's data. Identity CIDs contain it themselves."""
     data = inline(cid)
     return store.get(cid) if data is None else data
+
+
+def block_size(store: Blockstore, cid: CID) -> int:
+    """Return the length of a block's data, without reading it."""
+    data = inline(cid)
+    return store.size(cid) if data is None else len(data)
 
 
 def load(store: Blockstore, cid: CID) -> nodes.UnixfsEntry:
@@ -54,9 +56,7 @@ def children(cid: CID, block: bytes) -> list[CID]:
         return [link.cid for link in dagpb.decode(block).links]
     if codec == DAG_CBOR:
         return list(dagcbor.links(dagcbor.decode(block)))
-    if codec == DAG_JSON:
-        return list(dagcbor.links(read_json(block)))
-    if codec in _LEAF_CODECS:
+    if codec == RAW:
         return []
     raise InvalidBlock(f"{cid}: cannot read {cid.codec_name}")
 
@@ -64,23 +64,6 @@ def children(cid: CID, block: bytes) -> list[CID]:
 def named_links(block: bytes) -> Sequence[dagpb.Link]:
     """Return the links of a DAG-PB block, with their names and sizes. Raises InvalidBlock."""
     return dagpb.decode(block).links
-
-
-def read_json(block: bytes) -> Any:
-    """Decode a DAG-JSON block, with links as CIDs. Raises InvalidBlock."""
-    try:
-        return json.loads(block, object_hook=_linked)
-    except (ValueError, RecursionError):
-        raise InvalidBlock("not DAG-JSON") from None
-
-
-def _linked(value: dict[str, Any]) -> Any:
-    if value.keys() == {"/"} and isinstance(value["/"], str):
-        try:
-            return CID.parse(value["/"])
-        except InvalidCid as error:
-            raise InvalidBlock(f"DAG-JSON link: {error}") from None
-    return value
 
 
 def entries(store: Blockstore, entry: nodes.UnixfsEntry) -> Iterator[dagpb.Link]:
@@ -109,7 +92,7 @@ def split(path: str) -> tuple[CID, tuple[str, ...]]:
 
 
 def resolve(store: Blockstore, root: CID, segments: Sequence[str]) -> ResolvedPath:
-    """Resolve a path through UnixFS, DAG-CBOR and DAG-JSON.
+    """Resolve a path through UnixFS and DAG-CBOR. It ends at a block if it ends inside it.
 
     Raises NoLink if the path does not exist, and NotFound if a block is missing.
     """
@@ -118,11 +101,10 @@ def resolve(store: Blockstore, root: CID, segments: Sequence[str]) -> ResolvedPa
     left = list(segments)
     while left:
         block = get(store, cid)
-        if cid.codec in {DAG_CBOR, DAG_JSON}:
-            value = dagcbor.decode(block) if cid.codec == DAG_CBOR else read_json(block)
-            target, used = _walk(cid, value, left)
+        if cid.codec == DAG_CBOR:
+            target, used = _walk(cid, dagcbor.decode(block), left)
             if target is None:
-                return ResolvedPath(cid, tuple(roots), tuple(before), tuple(left))
+                break
             before.append(cid)
         else:
             target, through = _child(store, cid, block, left[0])

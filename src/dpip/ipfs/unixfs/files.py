@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ..cid import CID, RAW, inline
+from ..cid import CID, RAW
 from ..errors import InvalidBlock, InvalidPath, LimitExceeded
 from . import dag
 from .nodes import Kind, UnixfsEntry
@@ -31,7 +31,7 @@ class Extent:
 
 def size(store: Blockstore, cid: CID) -> int:
     """Return a file's length in bytes. Only reads the root block."""
-    return _raw_size(store, cid) if cid.codec == RAW else _file(cid, dag.load(store, cid)).size
+    return dag.block_size(store, cid) if cid.codec == RAW else _file(cid, dag.load(store, cid)).size
 
 
 def read(store: Blockstore, cid: CID, start: int = 0, stop: int | None = None) -> Iterator[bytes]:
@@ -59,7 +59,7 @@ def extents(
 ) -> Iterator[Extent]:
     """Yield the extents from `start` up to `stop`. Raw leaves are not read."""
     entry = None if cid.codec == RAW else _file(cid, dag.load(store, cid))
-    total = _raw_size(store, cid) if entry is None else entry.size
+    total = dag.block_size(store, cid) if entry is None else entry.size
     stop = total if stop is None else min(stop, total)
     if start >= stop:
         return
@@ -98,11 +98,6 @@ def _extents(
                 raise InvalidBlock(f"{link.cid} does not have the size in its parent node")
             yield from _extents(store, _Node(link.cid, child), (low, high), depth + 1)
         at += length
-
-
-def _raw_size(store: Blockstore, cid: CID) -> int:
-    data = inline(cid)
-    return store.size(cid) if data is None else len(data)
 
 
 def _file(cid: CID, entry: UnixfsEntry) -> UnixfsEntry:
