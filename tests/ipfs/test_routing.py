@@ -22,7 +22,11 @@ PUT = {"method": "PUT", "content_type": RECORD}
 def world() -> World:
     made = make()
     made.app = DelegatedRouter(
-        made.store, made.records, peer=RoutingPeer(PEER, ADDRESSES), clock=lambda: made.now
+        made.store,
+        made.records,
+        lambda: RoutingPeer(PEER, ADDRESSES),
+        made.records.put,
+        lambda: made.now,
     ).answer
     return made
 
@@ -50,27 +54,6 @@ def test_ndjson_on_request(world: World) -> None:
     assert (reply.status, reply.body) == (200, b"")
 
 
-@pytest.mark.parametrize(
-    ("query", "addresses"),
-    [
-        ("filter-protocols=transport-ipfs-gateway-http,unknown", 2),
-        ("filter-protocols=transport-bitswap", None),
-        ("filter-addrs=tls", 1),
-        ("filter-addrs=!tls", 1),
-        ("filter-addrs=quic-v1", None),
-    ],
-)
-def test_filters(world: World, query: str, addresses: int | None) -> None:
-    found = json.loads(world.ask("/routing/v1/providers/{hello}?" + query).body)["Providers"]
-    assert [len(record["Addrs"]) for record in found] == ([] if addresses is None else [addresses])
-
-
-def test_peers(world: World) -> None:
-    assert json.loads(world.ask(f"/routing/v1/peers/{PEER}").body)["Peers"][0]["ID"] == PEER
-    other = PrivateKey.generate().name.encode("b")
-    assert json.loads(world.ask(f"/routing/v1/peers/{other}").body) == {"Peers": []}
-
-
 def test_put_and_get_records(world: World) -> None:
     path, name = "/routing/v1/ipns/{name}", KEY.name
     assert world.ask(path, accept=RECORD).status == 404
@@ -92,6 +75,7 @@ def test_put_and_get_records(world: World) -> None:
         ("/routing/v1/ipns/nope", "GET", 400),
         ("/routing/v1/nope/x", "GET", 400),
         ("/routing/v1/providers", "PUT", 501),
+        ("/routing/v1/peers/{name}", "GET", 501),
         ("/routing/v1/providers/{hello}", "DELETE", 501),
         ("/routing/v1/providers/{hello}", "OPTIONS", 200),
     ],

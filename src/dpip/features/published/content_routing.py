@@ -1,64 +1,21 @@
-"""The node as a delegated router of IPFS, and as the provider of its own blocks."""
+"""The address by which the delegated router names this node as the provider of its blocks."""
 
 from __future__ import annotations
 
 import ipaddress
 import logging
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.features.published.ipfs_content import keys, records
+from dpip.features.published.ipfs_content import keys
 from dpip.ipfs.errors import InvalidKey
-from dpip.ipfs.gateway import DelegatedRouter, RoutingPeer
+from dpip.ipfs.gateway import RoutingPeer
 from dpip.ipfs.ipns import SELF, peer_id
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dpip.ipfs import CID, Blockstore
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
-
-
-@dataclass(frozen=True, slots=True)
-class ContentRouting:
-    """Delegated routing for readers (`full`) and for everybody else (`public`).
-
-    Without a provider, see `set_provider`, the answers are empty.
-    """
-
-    full: DelegatedRouter
-    public: DelegatedRouter
-
-    def router(self, *, for_reader: bool) -> DelegatedRouter:
-        """Return the router for one kind of caller."""
-        return self.full if for_reader else self.public
-
-    def set_provider(self, peer: RoutingPeer | None) -> None:
-        """Set the address of this node, the provider of its blocks."""
-        self.full.peer = self.public.peer = peer
-
-
-def routing(
-    settings: Settings,
-    blocks: Blockstore,
-    public_blocks: Blockstore,
-    follows: Callable[[str], bool],
-) -> ContentRouting:
-    """Return the delegated routing of a home.
-
-    Anybody may publish IPNS records here, so only a few are kept of names that are not followed.
-    """
-    names = records(settings)
-
-    def keep(name: CID, raw: bytes, now: int) -> None:
-        names.put(name, raw, now, guest=not follows(name.encode("k")))
-
-    return ContentRouting(
-        DelegatedRouter(blocks, names, keep=keep), DelegatedRouter(public_blocks, names, keep=keep)
-    )
 
 
 def own_provider(settings: Settings, port: int) -> RoutingPeer | None:

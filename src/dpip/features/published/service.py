@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.features.peers.news.index_heads import IndexHeads
-from dpip.features.published import content_routing, ipfs_content
+from dpip.features.published import ipfs_content
+from dpip.features.published.content_routing import own_provider
 from dpip.features.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.features.published.indexes import ipns_names
 from dpip.features.published.keep_tasks import KEEP_INTERVAL, KeeperTasks
@@ -18,7 +19,7 @@ from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.layer import FollowedLayer
 from dpip.features.published.republish import RENEWAL_INTERVAL, renew
 from dpip.home import Home
-from dpip.ipfs.gateway import ContentSource, serve
+from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
 from dpip.node.access.policy import Access, Route
 from dpip.node.lifecycle import RELOAD_INTERVAL
@@ -43,7 +44,7 @@ class PublishedService(Service):
     """Raises UsageError for an invalid followed index."""
 
     def __init__(self, core: NodeCore, graph: PeerGraph) -> None:
-        settings, stored, access = core.settings, core.stored, core.access
+        settings, stored = core.settings, core.stored
         self._core = core
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
@@ -55,9 +56,7 @@ class PublishedService(Service):
             time.time_ns,
         )
         """The heads that this node tells its peers about, and takes from them."""
-        self._routing = content_routing.routing(
-            settings, access.reader_blocks, access.public_blocks, self.heads.is_followed
-        )
+        self._provider: RoutingPeer | None = None
         self.routes = [
             Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway),
             Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway),
@@ -67,10 +66,9 @@ class PublishedService(Service):
     def prepare(self, url: str) -> None:
         """Tell IPFS clients that this node is at `url`."""
         settings = self._core.settings
-        provider = content_routing.own_provider(settings, urlsplit(url).port or settings.port)
-        if provider is None:
+        self._provider = own_provider(settings, urlsplit(url).port or settings.port)
+        if self._provider is None:
             log.warning("peers cannot find the address of this node: set public_url")
-        self._routing.set_provider(provider)
 
     def start(self, url: str) -> None:
         """Start the background tasks."""
@@ -126,7 +124,14 @@ class PublishedService(Service):
         )
 
     def _router(self, view: View) -> Handler:
-        return self._routing.router(for_reader=view.is_reader).answer
+        access, records = self._core.access, ipfs_content.records(self._core.settings)
+
+        def keep(name: CID, raw: bytes, now: int) -> None:
+            # Anybody may publish records here, so few are kept of names that are not followed.
+            records.put(name, raw, now, guest=not self.heads.is_followed(name.encode("k")))
+
+        blocks = access.reader_blocks if view.is_reader else access.public_blocks
+        return DelegatedRouter(blocks, records, lambda: self._provider, keep).answer
 
     def _gateway(self, view: View) -> Handler:
         settings = self._core.settings

@@ -1,7 +1,8 @@
-"""Delegated routing server (HTTP Routing V1): providers, peers and IPNS records.
+"""Delegated routing server (HTTP Routing V1): providers and IPNS records.
 
 https://specs.ipfs.tech/routing/http-routing-v1/. A node only knows itself: it is the provider of
-the blocks in its store. Empty results have status 200, which Kubo expects.
+the blocks in its store. Empty results have status 200, which Kubo expects. The optional filters
+are left to the client, and there is no lookup of peers.
 """
 
 from __future__ import annotations
@@ -13,7 +14,6 @@ import json
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
-from urllib.parse import parse_qs
 
 from starlette.requests import ClientDisconnect
 from starlette.responses import PlainTextResponse, Response
@@ -24,7 +24,7 @@ from ..errors import InvalidCid, InvalidRecord, NotFound
 from ..ipns.keys import parse_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
     from starlette.requests import Request
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 RECORD = "application/vnd.ipfs.ipns-record"
 NDJSON = "application/x-ndjson"
-GATEWAY_PROTOCOL = "transport-ipfs-gateway-http"
+PROTOCOL = "transport-ipfs-gateway-http"
 _CORS = {
     "access-control-allow-origin": "*",
     "access-control-allow-methods": "GET, PUT, OPTIONS",
@@ -50,44 +50,26 @@ class RoutingPeer:
     """
 
     id: str
-    addresses: tuple[str, ...] = ()
-    protocols: tuple[str, ...] = (GATEWAY_PROTOCOL,)
-
-    def record(self, addresses: Sequence[str]) -> dict[str, Any]:
-        """Return the peer as a record of schema `peer`, with these addresses."""
-        return {
-            "Schema": "peer",
-            "ID": self.id,
-            "Addrs": list(addresses),
-            "Protocols": list(self.protocols),
-        }
+    addresses: tuple[str, ...]
 
 
 def _problem(status: int, message: str) -> Response:
     return PlainTextResponse(message + "\n", status)
 
 
+@dataclass(frozen=True, slots=True)
 class DelegatedRouter:
     """Answers requests below `/routing/v1/`.
 
-    `peer` is the address of this node and may be set later. `keep` stores IPNS records that clients
-    send; the default is `RecordStore.put`. `clock` returns nanoseconds since 1970.
+    `peer` returns the address of this node, if it is known. `keep` stores an IPNS record that a
+    client sends, like `RecordStore.put`. `clock` returns nanoseconds since 1970.
     """
 
-    def __init__(
-        self,
-        store: Blockstore,
-        records: RecordStore,
-        *,
-        peer: RoutingPeer | None = None,
-        clock: Callable[[], int] = time.time_ns,
-        keep: Callable[[CID, bytes, int], object] | None = None,
-    ) -> None:
-        self._store = store
-        self._records = records
-        self._keep = keep or records.put
-        self.peer = peer
-        self._clock = clock
+    store: Blockstore
+    records: RecordStore
+    peer: Callable[[], RoutingPeer | None]
+    keep: Callable[[CID, bytes, int], object]
+    clock: Callable[[], int] = time.time_ns
 
     async def answer(self, request: Request) -> Response:
         """Answer one request."""
@@ -102,35 +84,30 @@ class DelegatedRouter:
         kind, _, subject = path.removeprefix("/routing/v1/").partition("/")
         if not path.startswith("/routing/v1/") or kind not in {"providers", "peers", "ipns"}:
             return _problem(400, f"unknown path: {path[:200]!r}")
-        if not subject or method not in {"GET", "HEAD", "PUT"}:
+        if kind == "peers" or not subject or method not in {"GET", "HEAD", "PUT"}:
             return _problem(501, f"{method} {path[:200]!r} is not implemented")
         try:
             if kind == "ipns":
                 return await self._ipns(request, parse_name(subject))
             if method == "PUT":
                 return _problem(501, "this node does not store provider records")
-            return await asyncio.to_thread(self._peers, request, kind, subject)
+            return await asyncio.to_thread(self._providers, request, CID.parse(subject))
         except InvalidCid as error:
             return _problem(400 if kind == "ipns" else 422, str(error))
 
-    def _peers(self, request: Request, kind: str, subject: str) -> Response:
-        """Return this node if it matches the request and the filters, otherwise an empty list."""
+    def _providers(self, request: Request, cid: CID) -> Response:
+        """Return this node if it has a block, otherwise an empty list."""
         found: list[dict[str, Any]] = []
-        if self.peer is not None and self._matches(kind, subject, self.peer):
-            found = _filtered(self.peer, _query(request))
+        if (peer := self.peer()) and (inline(cid) is not None or self.store.has(cid)):
+            found = [
+                {"Schema": "peer", "ID": peer.id, "Addrs": peer.addresses, "Protocols": [PROTOCOL]}
+            ]
         age = 300 if found else 15
         headers = {"cache-control": f"public, max-age={age}"}
         if NDJSON in _header(request, "accept"):
             lines = "".join(json.dumps(record) + "\n" for record in found)
             return Response(lines, 200, headers, NDJSON)
-        name = "Providers" if kind == "providers" else "Peers"
-        return Response(json.dumps({name: found}), 200, headers, "application/json")
-
-    def _matches(self, kind: str, subject: str, peer: RoutingPeer) -> bool:
-        if kind == "peers":
-            return parse_name(subject).multihash == parse_name(peer.id).multihash
-        cid = CID.parse(subject)
-        return inline(cid) is not None or self._store.has(cid)
+        return Response(json.dumps({"Providers": found}), 200, headers, "application/json")
 
     async def _ipns(self, request: Request, name: CID) -> Response:
         if request.method != "PUT":
@@ -139,7 +116,7 @@ class DelegatedRouter:
             return _problem(406, f"unsupported Content-Type, use {RECORD}")
         body = await _body(request, ipns.MAX_RECORD)
         try:
-            await asyncio.to_thread(self._keep, name, body, self._clock())
+            await asyncio.to_thread(self.keep, name, body, self.clock())
         except InvalidRecord as error:
             return _problem(400, str(error))
         return Response(headers={"content-type": "text/plain"})
@@ -148,9 +125,9 @@ class DelegatedRouter:
         accept = _header(request, "accept")
         if accept and RECORD not in accept and "*/*" not in accept:
             return _problem(406, f"unsupported Accept header, use {RECORD}")
-        now = self._clock()
+        now = self.clock()
         try:
-            record = ipns.verify(self._records.get(name).raw, name, now)
+            record = ipns.verify(self.records.get(name).raw, name, now)
         except (NotFound, InvalidRecord) as error:
             problem = _problem(404, str(error))
             problem.headers["cache-control"] = "public, max-age=60"
@@ -161,34 +138,6 @@ class DelegatedRouter:
             "etag": f'"{hashlib.blake2b(record.raw, digest_size=8).hexdigest()}"',
         }
         return Response(record.raw, 200, headers, RECORD)
-
-
-def _filtered(peer: RoutingPeer, query: dict[str, list[str]]) -> list[dict[str, Any]]:
-    """Apply `filter-protocols` and `filter-addrs` (IPIP-484); `!name` excludes."""
-    protocols = _options(query, "filter-protocols")
-    known = {protocol.lower() for protocol in peer.protocols}
-    if protocols and not (known & protocols or ("unknown" in protocols and not known)):
-        return []
-    filters = _options(query, "filter-addrs")
-    wanted = {name for name in filters if not name.startswith("!")}
-    unwanted = {name[1:] for name in filters if name.startswith("!")}
-    addresses = [
-        address
-        for address in peer.addresses
-        if not set(address.split("/")) & unwanted
-        and (not wanted - {"unknown"} or set(address.split("/")) & wanted)
-    ]
-    if not addresses and filters and not (not peer.addresses and "unknown" in wanted):
-        return []
-    return [peer.record(addresses)]
-
-
-def _options(query: dict[str, list[str]], name: str) -> set[str]:
-    return {part.strip().lower() for part in query.get(name, [""])[0].split(",")} - {""}
-
-
-def _query(request: Request) -> dict[str, list[str]]:
-    return parse_qs(request["query_string"].decode("latin-1"))
 
 
 def _header(request: Request, name: str) -> str:
