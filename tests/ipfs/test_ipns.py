@@ -23,13 +23,12 @@ LATER = NOW + ipns.DEFAULT_LIFETIME
 PATH = "/ipfs/bafkqaaa"
 
 
-def signed(sequence: int = 1, expires: int = LATER, *, v1: bool = True) -> ipns.Record:
-    return ipns.create(KEY, PATH, sequence=sequence, expires=expires, v1=v1)
+def signed(sequence: int = 1, expires: int = LATER) -> ipns.Record:
+    return ipns.create(KEY, PATH, sequence=sequence, expires=expires)
 
 
-@pytest.mark.parametrize("v1", [True, False])
-def test_signed_record_is_valid(v1: bool) -> None:
-    record = signed(7, v1=v1)
+def test_signed_record_is_valid() -> None:
+    record = signed(7)
     assert ipns.verify(record.raw, KEY.name, NOW) == record
     assert len(record.raw) < 450
 

@@ -32,14 +32,6 @@ def test_kubo_stores_and_inspects_our_record(kubo: Kubo) -> None:
     assert json.loads(kubo.rpc("name/resolve", name))["Path"] == f"/ipfs/{cid}"
 
 
-def test_our_v2_only_record_is_valid_to_kubo(kubo: Kubo) -> None:
-    key = PrivateKey.generate()
-    expires = time.time_ns() + ipns.DEFAULT_LIFETIME
-    record = ipns.create(key, "/ipfs/bafkqaaa", sequence=0, expires=expires, v1=False)
-    answer = kubo.rpc("name/inspect", body=record.raw, verify=key.name.encode("k"))
-    assert json.loads(answer)["Validation"]["Valid"] is True
-
-
 def test_records_of_kubo_are_valid(kubo: Kubo) -> None:
     cid = kubo.add(b"published", cid_version=1)
     name = json.loads(

@@ -103,8 +103,8 @@ def test_kubo_how_to_works_as_written(site: Site, tmp_path: Path) -> None:
     try:
         kubo.start()
         assert kubo.run("cat", f"/ipns/{site.name}/demo/{DEMO.filename}") == DEMO.content
-        name = kubo.run("key", "gen", "--type=rsa", "old").decode().strip()
-        kubo.run("name", "publish", "--key=old", "--allow-delegated", f"/ipfs/{site.root}")
+        name = kubo.run("key", "gen", "theirs").decode().strip()
+        kubo.run("name", "publish", "--key=theirs", "--allow-delegated", f"/ipfs/{site.root}")
     finally:
         kubo.stop()
     assert b"demo" in get(f"{site.url}/ipns/{name}/")

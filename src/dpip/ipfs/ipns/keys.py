@@ -1,4 +1,4 @@
-"""Ed25519 keys and their IPNS names. RSA keys are supported only for verifying records.
+"""Ed25519 keys and their IPNS names.
 
 A libp2p key is a protobuf message with key type (1) and data (2). Ed25519 is type 1; the data of a
 private key is the seed and the public key. An IPNS name is the CIDv1 (libp2p-key, identity hash) of
@@ -18,10 +18,8 @@ from ..multibase import decode_base58, encode_base58
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 
-RSA, ED25519 = 0, 1
-RSA_BITS = range(2048, 8193)
+ED25519 = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,12 +38,7 @@ class PublicKey:
             raise InvalidKey(
                 f"{name.encode('k')} contains only the hash of a key, not an Ed25519 key"
             )
-        return cls.from_protobuf(name.digest)
-
-    @classmethod
-    def from_protobuf(cls, data: bytes) -> PublicKey:
-        """Parse a libp2p PublicKey message."""
-        return cls(_key_data(data, 32))
+        return cls(_key_data(name.digest, 32))
 
     @property
     def name(self) -> CID:
@@ -63,44 +56,6 @@ class PublicKey:
         except (InvalidSignature, ValueError):
             return False
         return True
-
-
-@dataclass(frozen=True, slots=True)
-class RsaKey:
-    """An RSA public key, as older IPFS nodes have. Its IPNS name is the hash of its message."""
-
-    name: CID
-    key: RSAPublicKey
-
-    def verifies(self, signature: bytes, message: bytes) -> bool:
-        """Return whether this key made the signature of the message."""
-        from cryptography.exceptions import InvalidSignature
-        from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
-        from cryptography.hazmat.primitives.hashes import SHA256
-
-        try:
-            self.key.verify(signature, message, PKCS1v15(), SHA256())
-        except InvalidSignature:
-            return False
-        return True
-
-
-def parse_public_key(message: bytes) -> PublicKey | RsaKey:
-    """Parse a libp2p PublicKey message. Raises InvalidKey."""
-    kind, data = _key_fields(message)
-    if kind != RSA:
-        return PublicKey.from_protobuf(message)
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
-    from cryptography.hazmat.primitives.serialization import load_der_public_key
-
-    try:
-        key = load_der_public_key(data)
-    except (ValueError, UnsupportedAlgorithm):
-        raise InvalidKey("cannot read the RSA key") from None
-    if not isinstance(key, RSAPublicKey) or key.key_size not in RSA_BITS:
-        raise InvalidKey(f"expected an RSA key of {RSA_BITS[0]} to {RSA_BITS[-1]} bits")
-    return RsaKey(CID.of(message, LIBP2P_KEY), key)
 
 
 class PrivateKey:
@@ -195,22 +150,13 @@ def peer_id(name: CID) -> str:
     return encode_base58(name.multihash)
 
 
-def _key_fields(message: bytes) -> tuple[object, bytes]:
-    kind, data = None, b""
+def _key_data(message: bytes, length: int) -> bytes:
     try:
-        for field, _, value in fields(message):
-            if field == 1:
-                kind = value
-            elif field == 2 and isinstance(value, bytes):
-                data = value
+        values = {field: value for field, _, value in fields(message)}
     except InvalidBlock as error:
         raise InvalidKey(f"not a libp2p key: {error}") from None
-    return kind, data
-
-
-def _key_data(message: bytes, length: int) -> bytes:
-    kind, data = _key_fields(message)
-    if kind != ED25519:
+    kind, data = values.get(1), values.get(2)
+    if kind != ED25519 or not isinstance(data, bytes):
         raise InvalidKey("only Ed25519 keys are supported")
     if len(data) != length:
         raise InvalidKey(f"an Ed25519 key has {length} bytes, not {len(data)}")

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from ..codecs import dagcbor
 from ..codecs.protobuf import blob, fields, number
 from ..errors import InvalidBlock, InvalidKey, InvalidRecord
-from .keys import PublicKey, RsaKey, parse_public_key
+from .keys import PublicKey
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -50,24 +50,16 @@ class Record:
 
 
 def create(
-    key: PrivateKey,
-    value: str,
-    *,
-    sequence: int,
-    expires: int,
-    ttl: int = DEFAULT_TTL,
-    v1: bool = True,
+    key: PrivateKey, value: str, *, sequence: int, expires: int, ttl: int = DEFAULT_TTL
 ) -> Record:
-    """Create and sign a record. `v1` adds the fields for readers from before 2021."""
+    """Create and sign a record, with the fields for readers from before 2021."""
     validity = format_time(expires).encode()
     data = dagcbor.encode({
         "Value": value.encode(), "Validity": validity, "ValidityType": 0,
         "Sequence": sequence, "TTL": ttl,
     })  # fmt: skip
-    parts = []
-    if v1:
-        parts += [blob(1, value.encode()), blob(2, key.sign(value.encode() + validity + b"0"))]
-        parts += [number(3, 0), blob(4, validity), number(5, sequence), number(6, ttl)]
+    parts = [blob(1, value.encode()), blob(2, key.sign(value.encode() + validity + b"0"))]
+    parts += [number(3, 0), blob(4, validity), number(5, sequence), number(6, ttl)]
     parts += [blob(8, key.sign(_V2_PREFIX + data)), blob(9, data)]
     return Record(b"".join(parts), value, sequence, expires, ttl)
 
@@ -110,14 +102,14 @@ def republish_due(record: Record, now: int, lifetime: int = DEFAULT_LIFETIME) ->
     return record.expires - now < lifetime // 2
 
 
-def renew(key: PrivateKey, record: Record, now: int, lifetime: int = DEFAULT_LIFETIME) -> Record:
+def renew(key: PrivateKey, record: Record, now: int) -> Record:
     """Sign a record again with the same value and sequence, valid from `now` on.
 
     The later expiry wins, so the new record replaces the old one, but not a newer one with another
     value.
     """
     return create(
-        key, record.value, sequence=record.sequence, expires=now + lifetime, ttl=record.ttl
+        key, record.value, sequence=record.sequence, expires=now + DEFAULT_LIFETIME, ttl=record.ttl
     )
 
 
@@ -149,15 +141,11 @@ def _message(raw: bytes) -> dict[int, int | bytes]:
         raise InvalidRecord(f"not an IPNS record: {error}") from None
 
 
-def _key(message: dict[int, int | bytes], name: CID) -> PublicKey | RsaKey:
-    """Return the public key of a name. Keys that are too long for a name are inside the record."""
-    embedded = message.get(7)
+def _key(message: dict[int, int | bytes], name: CID) -> PublicKey:
+    """Return the public key inside a name. A record may repeat it."""
+    if message.get(7, b"") not in {b"", name.digest}:
+        raise InvalidRecord("the key in the IPNS record is not the Ed25519 key of its name")
     try:
-        if isinstance(embedded, bytes) and embedded:
-            key = parse_public_key(embedded)
-            if key.name.multihash != name.multihash:
-                raise InvalidRecord("the key in the IPNS record does not match the name")
-            return key
         return PublicKey.of_name(name)
     except InvalidKey as error:
         raise InvalidRecord(str(error)) from None
