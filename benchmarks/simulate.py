@@ -45,7 +45,6 @@ from dpip.ipfs.archive.store import LocalArchives
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.ipns.keys import PrivateKey
-from dpip.ipfs.wrappers import BlockstoreWrapper
 from dpip.store.catalog.catalog import Catalog
 
 if TYPE_CHECKING:
@@ -152,7 +151,7 @@ def sync(home: Path, projects: int) -> dict[str, float]:
     }
 
 
-class Counted(BlockstoreWrapper):
+class Counted(DiskBlockstore):
     """A store that counts what is put."""
 
     blocks = 0
@@ -166,8 +165,7 @@ class Counted(BlockstoreWrapper):
 
 def publish(home: Path, projects: int) -> dict[str, float]:
     """Publish everything, then some changes on top, then one."""
-    disk = DiskBlockstore(home / "blocks")
-    store = Counted(disk)
+    store = Counted(home / "blocks")
     publisher = Publisher(home / "published.sqlite3", store, PrivateKey.generate())
     before, found = memory(), {}
     count = min(CHANGES, projects // 2)
@@ -179,7 +177,7 @@ def publish(home: Path, projects: int) -> dict[str, float]:
         found[f"publish {what} blocks"] = float(store.blocks)
         found[f"publish {what} MiB over base"] = memory() - before
     publisher.close()
-    disk.close()
+    store.close()
     found["blocks MB"] = sum(f.stat().st_size for f in (home / "blocks").rglob("*.*")) / 1e6
     return found
 

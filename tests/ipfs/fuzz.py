@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tests.ipfs.archive import crafted, made
+from tests.ipfs.stores import multihashes
 
 from dpip.ipfs import car, ipns, multibase, varint
 from dpip.ipfs.archive import gzips, tars, zips
@@ -67,7 +68,7 @@ def readers() -> list[Reader]:
     for number in range(40):
         directory.set(f"entry-{number}", CID.of(b"%d" % number), 5)
     directory.write()
-    blocks = [store.get(CID.v1(DAG_PB, one)) for one in store.multihashes()]
+    blocks = [store.get(CID.v1(DAG_PB, one)) for one in multihashes(store)]
     nodes = [block for block in blocks if _is_node(block)]
     value = {"a": [1, -2, None, True], "b": {"c": b"bytes", "d": CID.of(b"x")}, "e": "text"}
     cbor = dagcbor.encode(value)

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Self
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.kubo.http import FilePart
-from dpip.ipfs.kubo.rpc import TRANSFER_TIMEOUT, Kubo, _flag
+from dpip.ipfs.kubo.rpc import TRANSFER_TIMEOUT, Kubo
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,61 +22,72 @@ class KuboKey:
 class KuboClient(Kubo):
     """dpip's client, with more calls."""
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
     def identity(self) -> dict[str, Any]:
         """Return the daemon's peer ID, addresses and agent (`ipfs id`)."""
-        return self._http.call("id")
+        return self.call("id")
 
-    def dag_export(self, cid: CID) -> Iterator[bytes]:
-        """Yield a CAR file with the whole DAG below a CID."""
-        return self._http.chunks("dag/export", [("arg", str(cid)), ("progress", "false")])
+    def block_put(self, data: bytes) -> CID:
+        """Store a raw block."""
+        return CID.parse(self.call("block/put", upload=lambda: [data], allow_big_block=True)["Key"])
+
+    def refs_local(self) -> Iterator[CID]:
+        """Yield the CIDs of all blocks in the daemon's store."""
+        return (CID.parse(line["Ref"]) for line in self.lines("refs/local"))
+
+    def dag_export(self, cid: CID) -> bytes:
+        """Return a CAR file with the whole DAG below a CID."""
+        return self.read("dag/export", cid, progress=False)
+
+    def fetch_and_pin(self, cid: CID) -> None:
+        """Pin a DAG without a name, as a user of the daemon does."""
+        self.call("pin/add", cid, timeout=TRANSFER_TIMEOUT)
 
     def is_pinned(self, cid: CID) -> bool:
         """Return whether a CID is pinned recursively."""
         try:
-            self._http.call("pin/ls", [("arg", str(cid)), ("type", "recursive")])
+            self.call("pin/ls", cid, type="recursive")
         except NotFound:
             return False
         return True
 
     def key_gen(self, name: str) -> KuboKey:
         """Create an Ed25519 key."""
-        params = [("arg", name), ("type", "ed25519"), ("ipns-base", "base36")]
-        made = self._http.call("key/gen", params)
+        made = self.call("key/gen", name, type="ed25519", ipns_base="base36")
         return KuboKey(made["Name"], made["Id"])
 
     def name_inspect(self, record: bytes, name: str) -> dict[str, Any]:
         """Return the daemon's analysis of a record; ["Validation"]["Valid"] is the result."""
-        return self._http.call("name/inspect", [("verify", name)], FilePart(lambda: [record]))
+        return self.call("name/inspect", upload=lambda: [record], verify=name)
 
     def name_publish(self, cid: CID, key: str = "self") -> str:
         """Sign and publish with a key of the daemon; return the name."""
-        params = [
-            ("arg", f"/ipfs/{cid}"),
-            ("key", key),
-            ("lifetime", "48h"),
-            ("allow-offline", "true"),
-            ("ipns-base", "base36"),
-        ]
-        return str(self._http.call("name/publish", params, timeout=TRANSFER_TIMEOUT)["Name"])
+        options = {"key": key, "lifetime": "48h", "allow_offline": True, "ipns_base": "base36"}
+        done = self.call("name/publish", f"/ipfs/{cid}", timeout=TRANSFER_TIMEOUT, **options)
+        return str(done["Name"])
 
     def name_resolve(self, name: str, *, cached: bool = True) -> str:
         """Return the path that a name points to."""
-        params = [("arg", name), ("nocache", _flag(not cached))]
-        return str(self._http.call("name/resolve", params, timeout=90)["Path"])
+        return str(self.call("name/resolve", name, timeout=90, nocache=not cached)["Path"])
 
     def swarm_connect(self, address: str) -> None:
         """Connect to a peer by its multiaddress with /p2p/ID."""
-        self._http.call("swarm/connect", [("arg", address)])
+        self.call("swarm/connect", address)
 
     def followed_names(self) -> list[str]:
         """Return the IPNS names (`k51…`) that the daemon subscribes to."""
-        found = self._http.call("name/pubsub/subs", [("ipns-base", "base36")]).get("Strings") or []
+        found = self.call("name/pubsub/subs", ipns_base="base36").get("Strings") or []
         return [name.removeprefix("/ipns/") for name in found]
 
     def topics(self) -> list[str]:
         """Return the PubSub topics that the daemon subscribes to, as it encodes them."""
-        return list(self._http.call("pubsub/ls").get("Strings") or [])
+        return list(self.call("pubsub/ls").get("Strings") or [])
 
     def subscribers(self, topic: str) -> list[str]:
         """Return the IDs of the peers that subscribe to one of `topics`."""
-        return list(self._http.call("pubsub/peers", [("arg", topic)]).get("Strings") or [])
+        return list(self.call("pubsub/peers", topic).get("Strings") or [])

@@ -12,6 +12,7 @@ import pytest
 from tests.ipfs.archive.made import wheel
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
 from tests.ipfs.s3 import S3Server, s3_server
+from tests.ipfs.stores import leaf_cids
 
 from dpip.ipfs.archive.bucket import BucketArchives, connect
 from dpip.ipfs.archive.store import ArchiveStore, RemoteStoreError
@@ -71,7 +72,7 @@ def test_leaves_of_an_archive_share_requests(
     monkeypatch.setattr(leaves, "WINDOW_AGE", math.inf)
     with closing(DiskBlockstore(tmp_path / "blocks")) as store:
         archives = Archives(store, files)
-        cids = list(archives.leaf_cids(archives.add(put(files, content).sha256)))
+        cids = list(leaf_cids(archives, archives.add(put(files, content).sha256)))
         monkeypatch.setattr(files, "_bucket", bucket := mock.Mock(wraps=connect(url)))
         assert b"".join(map(leaves.ArchiveBlockstore(archives).get, cids)) == content
     assert bucket.get.call_count < 10 < len(cids)

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from tests.ipfs.stores import multihashes
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
@@ -103,12 +104,12 @@ def test_one_change_in_many_writes_only_its_path() -> None:
     store = MemoryBlockstore()
     directory = filled((f"file-{n}" for n in range(5000)), store)
     root = directory.write()
-    before = len(store)
+    before = len(multihashes(store))
     again = Directory(store, root.cid, max_plain=SMALL)
     again.set("file-77", CID.of(b"changed"), 1)
     changed = again.write()
     assert changed.cid != root.cid
-    assert len(store) - before <= 3
+    assert len(multihashes(store)) - before <= 3
     again.set("file-77", CID.of(b"file-77"), 1)
     assert again.write() == root
 
@@ -123,14 +124,14 @@ def test_one_change_in_a_million_writes_three_blocks(tmp_path: Path) -> None:
         directory.set(f"package-{number}", leaf, 100)
     root = directory.write()
     for change in ("set", "remove"):
-        before = sum(1 for _ in store.multihashes())
+        before = store.count()
         again = Directory(store, root.cid)
         if change == "set":
             again.set("package-77", CID.of(b"changed"), 1)
         else:
             again.remove("package-77")
         again.write()
-        assert 2 <= sum(1 for _ in store.multihashes()) - before <= 3
+        assert 2 <= store.count() - before <= 3
     store.close()
 
 

@@ -5,6 +5,7 @@ import hashlib
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.ipfs.stores import delete, multihashes
 from tests.ipfs.trees import add_wrapped
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
@@ -48,7 +49,7 @@ def test_any_range_of_any_file(size: int, start: int, stop: int | None, raw: boo
 def test_a_range_reads_only_its_path(raw: bool) -> None:
     full, cid = stored(DATA, raw=raw)
     store = Counting(
-        Block(CID.v1(0x55, key), full.get(CID.v1(0x55, key))) for key in full.multihashes()
+        Block(CID.v1(0x55, key), full.get(CID.v1(0x55, key))) for key in multihashes(full)
     )
     assert b"".join(files.read(store, cid, 500, 501)) == DATA[500:501]
     assert store.reads <= 6
@@ -56,7 +57,7 @@ def test_a_range_reads_only_its_path(raw: bool) -> None:
 
 def test_extents_of_raw_leaves_are_found_without_reading_them() -> None:
     store, cid = stored(DATA, raw=True)
-    store.delete(CID.of(DATA[at : at + 16]) for at in range(0, len(DATA), 16))
+    delete(store, [CID.of(DATA[at : at + 16]) for at in range(0, len(DATA), 16)])
     found = list(files.extents(store, cid, 10, 40))
     assert [(extent.offset, extent.length) for extent in found] == [(10, 6), (0, 16), (0, 8)]
     with pytest.raises(NotFound):

@@ -7,6 +7,7 @@ import tracemalloc
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.ipfs.stores import multihashes
 from tests.waiting import until
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
@@ -45,7 +46,7 @@ def test_dag_does_not_depend_on_read_size(size: int, step: int, width: int) -> N
     assert file.cid == add(data, chosen, 1000).cid
     assert file.size == size
     assert b"".join(data[ln.offset : ln.offset + ln.length] for ln in file.leaves) == data
-    everything = [CID.v1(0x55, multihash) for multihash in store.multihashes()]
+    everything = [CID.v1(0x55, multihash) for multihash in multihashes(store)]
     assert all(verify(cid, store.get(cid)) is not None for cid in everything)
     assert {node.cid.multihash for node in file.nodes} <= {cid.multihash for cid in everything}
 

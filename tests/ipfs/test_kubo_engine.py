@@ -11,15 +11,16 @@ import pytest
 from tests import programs
 from tests.ipfs import kubo as scratch
 from tests.ipfs.kubo_client import KuboClient
+from tests.ipfs.stores import delete
 
-from dpip.ipfs.blockstore import MemoryBlockstore
+from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound, Unavailable
 from dpip.ipfs.kubo.engine import Holdings, KuboEngine
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import UNIXFS_V1_2025, FileHasher
 from dpip.ipfs.unixfs.traverse import walk
-from dpip.ipfs.wrappers import BlockstoreWrapper
+from dpip.ipfs.wrappers import ObservedBlockstore
 
 pytestmark = pytest.mark.process
 
@@ -50,7 +51,7 @@ def held(rpc: KuboClient) -> set[bytes]:
 def test_only_own_pins_are_released(rpc: KuboClient) -> None:
     store = MemoryBlockstore()
     ours, theirs = add(store, os.urandom(3_000_000)), rpc.block_put(b"the user's")
-    rpc.pin_add(theirs)
+    rpc.fetch_and_pin(theirs)
     engine = KuboEngine(rpc, store, "one")
     engine.sync(Holdings([ours, theirs]))
     assert {block.cid.multihash for block in walk(store, ours)} <= held(rpc)
@@ -66,10 +67,10 @@ def test_new_index_root_replaces_the_old_one(rpc: KuboClient) -> None:
     engine = KuboEngine(rpc, store, "publisher")
     for head in (old, new, new):
         engine.sync(Holdings([head], {"test": [head]}))
-        assert rpc.files_stat("/dpip/test").cid == head
+        assert rpc.files_cid("/dpip/test") == head
         assert rpc.is_pinned(head)
         # It must not be sent again.
-        store.delete([CID.of(shared)])
+        delete(store, [CID.of(shared)])
     assert not rpc.is_pinned(old)
     engine.sync(Holdings())
     assert "test" not in rpc.files_ls("/dpip")
@@ -94,7 +95,7 @@ def test_incomplete_dag_does_not_block_others(rpc: KuboClient) -> None:
     store = MemoryBlockstore()
     holed, whole = add(store, os.urandom(3_000_000)), add(store, b"whole")
     leaf = next(block for block in walk(store, holed) if block.cid != holed)
-    store.delete([leaf.cid])
+    delete(store, [leaf.cid])
     engine = KuboEngine(rpc, store, "holes")
     with pytest.raises(NotFound):
         engine.sync(Holdings([holed, whole]))
@@ -111,16 +112,14 @@ def test_import_is_repeated_after_the_daemon_was_killed(tmp_path: Path) -> None:
     daemon = scratch.create(programs.require("kubo"), tmp_path / "kubo")
     fatal = list(walk(store, root))[5].cid
 
-    class Killing(BlockstoreWrapper):
-        def get(self, cid: CID) -> bytes:
-            if cid == fatal and daemon.keeper is not None:
-                kill(daemon)
-            return super().get(cid)
+    def kill_at(block: Block) -> None:
+        if block.cid == fatal and daemon.keeper is not None:
+            kill(daemon)
 
     try:
         daemon.start()
         with KuboClient(daemon.api) as client, pytest.raises(Unavailable, match="Kubo"):
-            KuboEngine(client, Killing(store), "one").sync(Holdings([root]))
+            KuboEngine(client, ObservedBlockstore(store, kill_at), "one").sync(Holdings([root]))
         daemon.start()
         with KuboClient(daemon.api) as client:
             KuboEngine(client, store, "one").sync(Holdings([root]))

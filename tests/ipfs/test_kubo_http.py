@@ -11,7 +11,7 @@ import pytest
 from tests.ports import free_port
 
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound, Unavailable
-from dpip.ipfs.kubo.http import FilePart, RpcClient, RpcError, Unauthorized, multipart
+from dpip.ipfs.kubo.http import RpcClient, RpcError, Unauthorized, multipart
 
 
 @contextmanager
@@ -149,6 +149,5 @@ def test_invalid_url_is_rejected(url: str) -> None:
 
 
 def test_a_multipart_body_streams_its_chunks() -> None:
-    body = b"".join(multipart(FilePart(lambda: [b"a", b"", b"b"], "n")))
+    body = b"".join(multipart(lambda: [b"a", b"", b"b"]))
     assert b"\r\n\r\nab\r\n--" in body
-    assert b'filename="n"' in body

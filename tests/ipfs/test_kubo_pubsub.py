@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import threading
 import time
 from typing import TYPE_CHECKING, Any, cast
 
 import pytest
-from tests.ipfs.in_memory import MemoryRecords, has_record
+from tests.ipfs.in_memory import MemoryRecords
 from tests.ipfs.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
 from tests.waiting import until
@@ -72,19 +71,19 @@ class Clock:
 
 
 def follower(daemon: Daemon, kept: MemoryRecords) -> NameFollower:
-    return NameFollower(cast("Any", daemon), [NAME], kept, clock=Clock())
+    return NameFollower(cast("Any", daemon), kept, clock=Clock())
 
 
 def test_only_newer_valid_records_are_stored() -> None:
     daemon, kept = Daemon(), MemoryRecords()
     following = follower(daemon, kept)
-    assert following.step() == 0
+    assert following.step([NAME]) == 0
     daemon.raw = record(5)
-    assert sum(following.step() for _ in range(5)) == 1
+    assert sum(following.step([NAME]) for _ in range(5)) == 1
     assert kept.get(KEY.name).sequence == 5
     for other in (record(3), record(9, PrivateKey.generate()), b"no record"):
         daemon.raw = other
-        following.step()
+        following.step([NAME])
         assert kept.get(KEY.name).sequence == 5
 
 
@@ -92,10 +91,10 @@ def test_names_are_not_searched_without_pubsub() -> None:
     daemon = Daemon(enabled=False)
     daemon.raw = record(1)
     following = follower(daemon, MemoryRecords())
-    assert following.step() == 0
+    assert following.step([NAME]) == 0
     assert daemon.asked == 0
     daemon.enabled = True
-    assert following.step() == 1
+    assert following.step([NAME]) == 1
 
 
 def test_missing_names_are_checked_less_and_less_often() -> None:
@@ -104,29 +103,19 @@ def test_missing_names_are_checked_less_and_less_often() -> None:
     looks = []
     for _ in range(200):
         before = daemon.asked
-        following.step()
+        following.step([NAME])
         looks.append(daemon.asked - before)
     assert 6 < sum(looks) < 30
     daemon.raw = record(1)
     steps = 0
-    while not following.step():
+    while not following.step([NAME]):
         steps += 1
         assert steps < 40
     before = daemon.asked
     for _ in range(5):
-        following.step()
+        following.step([NAME])
     assert daemon.asked - before == 5
-    assert following.step() == 0
-
-
-def test_follower_thread_stops() -> None:
-    daemon, kept = Daemon(), MemoryRecords()
-    daemon.raw = record(2)
-    following = follower(daemon, kept)
-    following.start()
-    until(lambda: has_record(kept, KEY.name))
-    following.stop()
-    assert not any(thread.name == "kubo-names" for thread in threading.enumerate())
+    assert following.step([NAME]) == 0
 
 
 def test_a_daemon_says_that_it_has_no_pubsub(kubo: scratch.Kubo) -> None:
@@ -139,14 +128,14 @@ def test_names_published_on_one_daemon_are_followed_on_another(tmp_path: Path) -
     with clients(tmp_path, pubsub=True) as (first, second):
         assert second.uses_pubsub_for_names()
         kept = MemoryRecords()
-        following = NameFollower(second, [NAME], kept)
+        following = NameFollower(second, kept)
         first.name_put(NAME, record(1))
-        until(lambda: following.step() == 1)
+        until(lambda: following.step([NAME]) == 1)
         assert second.followed_names() == [NAME]
         [topic] = second.topics()
         until(lambda: len(first.subscribers(topic)) == 1)
         first.name_put(NAME, record(2))
-        until(lambda: following.step() == 1)
+        until(lambda: following.step([NAME]) == 1)
         assert kept.get(KEY.name).sequence == 2
 
 

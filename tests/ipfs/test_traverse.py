@@ -3,6 +3,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.ipfs.stores import delete
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
@@ -33,7 +34,7 @@ def test_walk_visits_each_block_once() -> None:
     found = [block.cid for block in walk(store, root)]
     assert len(found) == len(set(found)) == 4
     assert found[0] == root
-    store.delete([CID.of(b"1")])
+    delete(store, [CID.of(b"1")])
     with pytest.raises(NotFound):
         list(walk(store, root))
 

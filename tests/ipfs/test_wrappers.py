@@ -5,22 +5,17 @@ import threading
 import pytest
 from tests.ipfs.conformance.blockstore import BlockstoreConformance, block
 
-from dpip.ipfs.blockstore import Block, Blockstore, MemoryBlockstore
+from dpip.ipfs.blockstore import Block, MemoryBlockstore, WritableBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import ContentMismatch, NotFound, Unavailable
 from dpip.ipfs.wrappers import (
     BufferedBlockstore,
     CachedBlockstore,
     FailoverBlockstore,
-    SingleFlight,
 )
 
 
-class TestCached(BlockstoreConformance):
-    @pytest.fixture
-    def store(self) -> Blockstore:
-        return CachedBlockstore(MemoryBlockstore(), 1000)
-
+class TestCached:
     def test_reads_once_and_forgets_the_least_recent(self) -> None:
         inner = Counting([block(b"a" * 60), block(b"b" * 60), block(b"c" * 200)])
         store = CachedBlockstore(inner, 100)
@@ -31,7 +26,7 @@ class TestCached(BlockstoreConformance):
 
 class TestGathering(BlockstoreConformance):
     @pytest.fixture
-    def store(self) -> Blockstore:
+    def store(self) -> WritableBlockstore:
         return BufferedBlockstore(MemoryBlockstore(), 1000)
 
     def test_writes_on_flush_or_when_full(self) -> None:
@@ -46,10 +41,11 @@ class TestGathering(BlockstoreConformance):
         assert inner.get(CID.of(b"c")) == b"c"
 
 
-class TestFailover(BlockstoreConformance):
-    @pytest.fixture
-    def store(self) -> Blockstore:
-        return FailoverBlockstore([MemoryBlockstore(), MemoryBlockstore()])
+class TestFailover:
+    def test_has_the_blocks_of_all_stores(self) -> None:
+        store = FailoverBlockstore([MemoryBlockstore(), MemoryBlockstore([block(b"far")])])
+        assert (store.has(CID.of(b"far")), store.size(CID.of(b"far"))) == (True, 3)
+        assert not store.has(CID.of(b"absent"))
 
     def test_skips_missing_blocks_failures_and_wrong_data(self) -> None:
         liar = MemoryBlockstore([Block(CID.of(b"truth"), b"lie")])
@@ -66,14 +62,10 @@ class TestFailover(BlockstoreConformance):
             FailoverBlockstore([honest]).get(CID.of(b"absent"))
 
 
-class TestSingleFlight(BlockstoreConformance):
-    @pytest.fixture
-    def store(self) -> Blockstore:
-        return SingleFlight(MemoryBlockstore())
-
+class TestSharedRequests:
     def test_concurrent_calls_share_one_request(self) -> None:
         inner = Slow([block(b"wanted")])
-        store = SingleFlight(inner)
+        store = CachedBlockstore(inner, 1)
         answers: list[bytes] = []
         threads = [
             threading.Thread(target=lambda: answers.append(store.get(CID.of(b"wanted"))))
@@ -90,7 +82,7 @@ class TestSingleFlight(BlockstoreConformance):
 
     def test_all_waiters_get_the_error_and_the_next_call_retries(self) -> None:
         inner = MemoryBlockstore()
-        store = SingleFlight(inner)
+        store = CachedBlockstore(inner, 1)
         with pytest.raises(NotFound):
             store.get(CID.of(b"late"))
         inner.put([block(b"late")])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dpip.ipfs import CID, Blockstore, unixfs
+from dpip.ipfs import CID, WritableBlockstore, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs import nodes
@@ -13,7 +13,7 @@ from dpip.store.content_store import opened
 
 
 def add_wrapped(
-    store: Blockstore, data: bytes, chunk: int = 2**18, width: int = 174
+    store: WritableBlockstore, data: bytes, chunk: int = 2**18, width: int = 174
 ) -> unixfs.Link:
     """Add a file as Kubo does by default, and dpip never: with CIDv0, and leaves that are nodes."""
 
@@ -32,7 +32,7 @@ def add_wrapped(
     return level[0][0]
 
 
-def add_tree(store: Blockstore, path: Path) -> unixfs.Link:
+def add_tree(store: WritableBlockstore, path: Path) -> unixfs.Link:
     """Add a directory from the disk, with files as `add_wrapped` makes them."""
     if path.is_file():
         return add_wrapped(store, path.read_bytes())
@@ -47,7 +47,7 @@ def add_to_home(home: Path, path: Path) -> CID:
         return add_tree(archives.store, path).cid
 
 
-def write_tree(store: Blockstore, cid: CID, target: Path) -> None:
+def write_tree(store: WritableBlockstore, cid: CID, target: Path) -> None:
     """Write a file or a directory to disk."""
     entry = unixfs.load(store, cid)
     if entry.is_file:

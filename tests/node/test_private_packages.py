@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 from tests import programs
 from tests.features.peers.processes import fetch
+from tests.ipfs.stores import leaf_cids
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.asking import request_for
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
@@ -126,7 +127,7 @@ def blocks_of(home: Path, archive: Archive) -> list[CID]:
     with opened(home) as archives:
         found = archives.add(archive.sha256)
         assert found.recipe is not None
-        [leaf, *_] = archives.leaf_cids(found)
+        [leaf, *_] = leaf_cids(archives, found)
         return [found.root, found.recipe, leaf]
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tests.features.published.test_following import ask, get, run
 from tests.ipfs.s3 import s3_server
+from tests.ipfs.stores import leaf_cids
 from tests.node.nodes import node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
@@ -37,7 +38,7 @@ def test_files_come_from_upstream_while_the_bucket_is_down(tmp_path: Path) -> No
             assert get(url) == demo.content
             name = ask(tmp_path / "home", "index", "publish")["name"]
             with opened(tmp_path / "home") as archives:
-                leaf = next(archives.leaf_cids(archives.add(demo.sha256)))
+                leaf = next(leaf_cids(archives, archives.add(demo.sha256)))
             server.stop()
             assert get(url) == demo.content
             published = f"{running.url}/ipns/{name}/demo/{demo.filename}"

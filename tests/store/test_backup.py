@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.features.private.test_packages import NOW, upload
+from tests.ipfs.stores import multihashes
 from tests.systems import needs_symlinks
 
 from dpip.base.errors import OutputNotWritable
@@ -71,7 +72,7 @@ def test_backup_is_consistent_during_writes(tmp_path: Path) -> None:
     store.close()
     restore(tmp_path / "backup.tar", tmp_path / "again")
     copy = DiskBlockstore(tmp_path / "again" / "blocks")
-    for multihash in copy.multihashes():
+    for multihash in multihashes(copy):
         assert hashlib.sha256(copy.get(CID.v1(0x55, multihash))).digest() == multihash[2:]
     assert all(copy.has(cid) for cid in before)
     copy.close()

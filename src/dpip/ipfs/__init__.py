@@ -49,25 +49,24 @@ __all__ = [
     "RAW",
     "Block",
     "Blockstore",
-    "BlockstoreWrapper",
     "BufferedBlockstore",
     "CachedBlockstore",
     "FailoverBlockstore",
     "MemoryBlockstore",
-    "SingleFlight",
+    "ObservedBlockstore",
+    "WritableBlockstore",
     "inline",
     "verify",
 ]
 
 if TYPE_CHECKING:
-    from .blockstore import Block, Blockstore, MemoryBlockstore
+    from .blockstore import Block, Blockstore, MemoryBlockstore, WritableBlockstore
     from .cid import CID, DAG_PB, RAW, inline, verify
     from .wrappers import (
-        BlockstoreWrapper,
         BufferedBlockstore,
         CachedBlockstore,
         FailoverBlockstore,
-        SingleFlight,
+        ObservedBlockstore,
     )
 else:
     # The names are imported on first use. A resolver that only reads zip files with `archive`

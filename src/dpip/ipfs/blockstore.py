@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 from .errors import NotFound
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable
 
     from .cid import CID
 
@@ -32,44 +32,38 @@ Sink = Callable[[Block], None]
 
 
 class Blockstore(Protocol):
-    """Interface of all block stores.
+    """Interface of everything that blocks are read from. Subclasses inherit `has`.
 
-    NotFound and Unavailable can be temporary, all other errors are permanent. One test suite checks
-    these rules for each implementation:
-
-    - `get` returns exactly the bytes that were stored, or raises NotFound. Stores with data from
-      other machines never return data that does not match the CID (ContentMismatch).
-    - `put` expects verified blocks. Storing a block twice has no effect. When it returns, all
-      blocks are stored; after an error, some may be.
-    - `delete` ignores missing blocks.
-    - `size` returns the length of the data without reading it, or raises NotFound.
-    - `multihashes` yields each block once, in any order. Blocks that are stored or deleted
-      meanwhile may or may not be included.
-    - Read-only stores raise InvalidArgument from `put` and `delete`.
+    `get` returns exactly the bytes that were stored, or raises NotFound. Stores with data from
+    other machines never return data that does not match the CID (ContentMismatch). These two
+    errors and Unavailable can be temporary, all others are permanent.
     """
 
     def get(self, cid: CID) -> bytes:
         """Return the block's bytes."""
         ...
 
+    def size(self, cid: CID) -> int:
+        """Return the block's length in bytes without reading it, or raise NotFound."""
+        ...
+
     def has(self, cid: CID) -> bool:
         """Return whether the store has the block."""
-        ...
+        try:
+            self.size(cid)
+        except NotFound:
+            return False
+        return True
 
-    def size(self, cid: CID) -> int:
-        """Return the block's length in bytes."""
-        ...
+
+class WritableBlockstore(Blockstore, Protocol):
+    """A block store that also takes blocks."""
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks."""
-        ...
+        """Store verified blocks. Storing one twice has no effect.
 
-    def delete(self, cids: Iterable[CID]) -> None:
-        """Delete the blocks."""
-        ...
-
-    def multihashes(self) -> Iterator[bytes]:
-        """Iterate over the multihashes of all blocks."""
+        When it returns, all blocks are stored; after an error, some may be.
+        """
         ...
 
 
@@ -99,15 +93,3 @@ class MemoryBlockstore:
         """Store the blocks."""
         for block in blocks:
             self._blocks[block.cid.multihash] = block.data
-
-    def delete(self, cids: Iterable[CID]) -> None:
-        """Delete the blocks."""
-        for cid in cids:
-            self._blocks.pop(cid.multihash, None)
-
-    def multihashes(self) -> Iterator[bytes]:
-        """Iterate over the multihashes of all blocks."""
-        return iter(tuple(self._blocks))
-
-    def __len__(self) -> int:
-        return len(self._blocks)

@@ -12,19 +12,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, Protocol
 
 from . import varint
-from .blockstore import Block
+from .blockstore import Block, Blockstore
 from .cid import CID, DAG_PB, RAW, inline, verify
 from .codecs import dagcbor
 from .errors import InvalidArgument, InvalidBlock, InvalidCar, InvalidCid, LimitExceeded
 from .unixfs import dag, nodes
 from .unixfs.nodes import Kind
-from .wrappers import BlockstoreWrapper
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from typing import BinaryIO
-
-    from .blockstore import Blockstore
 
 
 MAX_HEADER = 1 << 20
@@ -100,7 +97,7 @@ def read(source: Readable) -> Reader:
     return Reader(tuple(roots), source)
 
 
-class FileBlockstore(BlockstoreWrapper):
+class FileBlockstore(Blockstore):
     """The blocks of a CAR file, in front of the store `inner`. Not for several threads.
 
     Only their positions are in memory; `get` reads and verifies a block. `damage` says why the file
@@ -108,7 +105,7 @@ class FileBlockstore(BlockstoreWrapper):
     """
 
     def __init__(self, file: BinaryIO, inner: Blockstore) -> None:
-        super().__init__(inner)
+        self._inner = inner
         self._file = file
         self._places: dict[bytes, tuple[int, int]] = {}
         self.roots = read(file).roots
@@ -136,18 +133,14 @@ class FileBlockstore(BlockstoreWrapper):
     def get(self, cid: CID) -> bytes:
         """Return the block's bytes. Raises ContentMismatch if they are damaged in the file."""
         if (place := self._places.get(cid.multihash)) is None:
-            return self.inner.get(cid)
+            return self._inner.get(cid)
         self._file.seek(place[0])
         return verify(cid, self._file.read(place[1]))
-
-    def has(self, cid: CID) -> bool:
-        """Return whether the file or the store has the block."""
-        return cid.multihash in self._places or self.inner.has(cid)
 
     def size(self, cid: CID) -> int:
         """Return the block's length in bytes."""
         place = self._places.get(cid.multihash)
-        return self.inner.size(cid) if place is None else place[1]
+        return self._inner.size(cid) if place is None else place[1]
 
 
 def _length(source: Readable, limit: int) -> int | None:

@@ -133,7 +133,7 @@ class Scan:
             self._report.findings += check_blocks(
                 contents, repair=self._repair, progress=block_progress
             )
-            self._report.blocks = sum(1 for _ in contents.store.multihashes())
+            self._report.blocks = contents.store.count()
         for record in self._catalog.archives(after=state.last_archive):
             self._check(record)
             state.last_archive = record.sha256

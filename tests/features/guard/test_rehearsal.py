@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from tests.features.guard.records import ask, command, path_of
 from tests.features.peers.processes import filenames, rid
+from tests.ipfs.stores import leaf_cids
 from tests.node.nodes import AnyNode, NodeProcess, node, node_process
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
@@ -42,7 +43,7 @@ def block_paths(home: Path, archive: Archive) -> list[str]:
         assert found.recipe is not None
         chunks = [block.cid for block in walk(archives.store, found.recipe)]
         return [
-            f"/ipfs/{cid}?format=raw" for cid in (found.root, *archives.leaf_cids(found), *chunks)
+            f"/ipfs/{cid}?format=raw" for cid in (found.root, *leaf_cids(archives, found), *chunks)
         ]
 
 

@@ -95,7 +95,7 @@ def kubo_that_got_everything(home: Path, folder: Path) -> Iterator[tuple[scratch
         daemon.start()
         try:
             with KuboClient(daemon.api) as rpc:
-                rpc.pin_add(CID.parse(root))
+                rpc.fetch_and_pin(CID.parse(root))
                 assert rpc.name_resolve(name) == f"/ipfs/{root}"
             mirror.stop()
             yield daemon, root

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from tests.features.peers.processes import fetch
+from tests.ipfs.stores import delete
 from tests.node.nodes import dpip, node
 from tests.simple.attesting import GITHUB, Maker
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
@@ -98,7 +99,7 @@ def test_archives_that_were_taken_apart_are_hashed_and_not_put_back(tmp_path: Pa
             known = archives.find(archive.sha256)
             assert known is not None
             assert known.recipe is not None
-            archives.store.delete([known.recipe])
+            delete(archives.store, [known.recipe])
         code, found = verify(tmp_path, "demo")
         assert code == 1
         [finding] = found["findings"]

@@ -7,7 +7,7 @@ import pytest
 from dpip.features.peers import peer_blocks
 from dpip.features.peers.peer_blocks import PeerBlockstore
 from dpip.ipfs.cid import CID
-from dpip.ipfs.errors import InvalidArgument, NotFound
+from dpip.ipfs.errors import NotFound
 
 if TYPE_CHECKING:
     from dpip.ipfs.remote.gateways import DirectHttp
@@ -73,10 +73,3 @@ def test_number_of_asked_peers_is_limited(gateways: list[str]) -> None:
     assert not near.has(BLOCK)
     assert len(gateways) == peer_blocks.MAX_PEERS
     near.close()
-
-
-def test_peers_are_read_only() -> None:
-    near = PeerBlockstore(list, timeout=3600)
-    for refused in (lambda: near.put([]), lambda: near.delete([]), near.multihashes):
-        with pytest.raises(InvalidArgument):
-            refused()

@@ -6,6 +6,7 @@ import hashlib
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.ipfs.stores import delete, leaf_cids
 from tests.simple.fixture_index import wheel
 
 from dpip.features.published.keep import Keeper, fetch_dag
@@ -77,7 +78,7 @@ def test_used_projects_move_to_a_new_root_of_a_sharded_index(archives: Archives)
     collect(archives, grace=-10)
     assert DEMO.filename.encode() in read(archives, old, "index.html")
     # The follower has never requested it, and the publisher is about to leave.
-    network.delete([CID.of(DEMO.metadata or b"")])
+    delete(network, [CID.of(DEMO.metadata or b"")])
     keeper(archives, network).follow(new, lambda: False)
     assert collect(archives, grace=-10).kept < 20
     assert not archives.store.has(old)
@@ -97,7 +98,7 @@ def test_partial_pin_keeps_no_archive(archives: Archives) -> None:
 
 
 def test_leaves_of_stored_archives_are_not_copied_for_a_stranger(archives: Archives) -> None:
-    leaf = next(archives.leaf_cids(stored(archives)))
+    leaf = next(leaf_cids(archives, stored(archives)))
     network = MemoryBlockstore()
     with pytest.raises(NotFound):
         fetch_dag(archives, network, index(network, "1", leaf))

@@ -29,7 +29,6 @@ from tests.waiting import until
 
 from dpip.home import Home
 from dpip.ipfs.cid import CID
-from dpip.ipfs.errors import NotFound
 from dpip.ipfs.kubo.rpc import Kubo
 from dpip.store.content_store import opened
 from dpip.store.owner_files import OwnerFiles
@@ -38,10 +37,7 @@ pytestmark = pytest.mark.process
 
 
 def mounted(rpc: Kubo, name: str) -> CID | None:
-    try:
-        return rpc.files_stat(f"/dpip/{name}").cid
-    except NotFound:
-        return None
+    return rpc.files_cid(f"/dpip/{name}")
 
 
 def install(index_url: str, into: Path) -> None:
@@ -191,7 +187,7 @@ def test_a_follower_gets_a_new_head_from_its_daemon_over_pubsub(tmp_path: Path) 
                 tmp_path / "other", "--index-url", "http://127.0.0.1:9/",
                 DPIP_KUBO=second.api, DPIP_FOLLOWED_INDEXES=name,
             ) as follower:  # fmt: skip
-                follower.schedule_tasks("changes of other processes", "index heads")
+                follower.schedule_tasks("IPNS over PubSub", "index heads")
                 until(lambda: b"demo-1.0" in page(follower.simple + "demo/"))
                 install(follower.simple, tmp_path / "into")
                 assert (tmp_path / "into" / "demo-1.0.dist-info").is_dir()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -36,8 +37,8 @@ def test_the_login_in_the_url_is_sent(login: str, header: str) -> None:
     with HTTPServer(("127.0.0.1", 0), Echo) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
         url = coerce("kubo", f"http://{login}127.0.0.1:{server.server_port}")
-        with kubo.client(Settings(Path(), kubo=url)) as daemon:
-            assert daemon._http.call("version")["Version"] == header
+        with closing(kubo.client(Settings(Path(), kubo=url))) as daemon:
+            assert daemon.call("version")["Version"] == header
 
 
 def test_an_invalid_address_is_shown_without_its_login() -> None:

@@ -13,6 +13,7 @@ from tests import programs
 from tests.features.published.test_following import ask, get, run, sync
 from tests.features.published.test_kubo import install, mounted
 from tests.ipfs import swarms
+from tests.ipfs.kubo_client import KuboClient
 from tests.ipfs.trees import has_all
 from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
@@ -24,7 +25,6 @@ from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.ipns.record_stores import DiskRecords
-from dpip.ipfs.kubo.rpc import Kubo
 
 if TYPE_CHECKING:
     import subprocess
@@ -198,7 +198,7 @@ def test_with_kubo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
         use(at_b)
         run(b, "index", "use", "--only", name)
-        with node(b, *NO_UPSTREAM) as follower, Kubo(at_b.api) as rpc:
+        with node(b, *NO_UPSTREAM) as follower, KuboClient(at_b.api) as rpc:
             follower.schedule_tasks("used projects of indexes", "IPFS daemon")
             assert installs(follower.simple, tmp_path / "at-b")
             at_a.stop()
@@ -212,7 +212,7 @@ def test_with_kubo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         at_b.stop()
         at_b.start()
         at_b.rpc("repo/gc")
-        with Kubo(at_b.api) as rpc:
+        with KuboClient(at_b.api) as rpc:
             held = {cid.multihash for cid in rpc.refs_local()}
         assert CID.of(UNUSED.content).multihash not in held
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.ipfs.stores import multihashes
 from tests.ipfs.trees import add_tree, write_tree
 from tests.simple.fixture_index import Archive, noise, sdist, wheel
 from tests.timeouts import patient
@@ -92,7 +93,7 @@ def state() -> object:
         return (
             config.followed_indexes,
             sorted(Home(config.home).archives.rglob("*")),
-            sorted(archives.store.multihashes()),
+            sorted(multihashes(archives.store)),
             list(Pins(archives.store)),
             list(databases.catalog.archives()),
             PrivatePackages(databases.state).projects(),

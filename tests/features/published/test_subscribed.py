@@ -5,6 +5,7 @@ import os
 from pathlib import Path
 
 import pytest
+from tests.ipfs.stores import delete
 from tests.timeouts import patient
 
 from dpip.base.errors import DpipError
@@ -105,7 +106,7 @@ def test_missing_or_malformed_content(tmp_path: Path) -> None:
         index.head = head
         page = (await index.fetch("thing")).project
         assert page is not None
-        store.delete([put_file(MemoryBlockstore(), b"").cid, head.root])
+        delete(store, [put_file(MemoryBlockstore(), b"").cid, head.root])
         with pytest.raises(DpipError) as caught:
             await index.fetch("thing")
         assert caught.value.side == "theirs"

@@ -9,6 +9,7 @@ import zlib
 
 import pytest
 from tests.ipfs.archive import made
+from tests.ipfs.stores import delete, multihashes
 from zlib_ng import zlib_ng
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
@@ -53,9 +54,9 @@ def test_members_are_an_ordinary_directory() -> None:
 def test_wheel_and_sdist_share_contents() -> None:
     store = MemoryBlockstore()
     made.import_into(store, made.wheel())
-    before = sum(map(len, (store.get(CID(mh)) for mh in store.multihashes())))
+    before = sum(map(len, (store.get(CID(mh)) for mh in multihashes(store))))
     made.import_into(store, made.sdist())
-    after = sum(map(len, (store.get(CID(mh)) for mh in store.multihashes())))
+    after = sum(map(len, (store.get(CID(mh)) for mh in multihashes(store))))
     assert after - before < 3000
 
 
@@ -64,11 +65,11 @@ def test_next_release_is_small_even_if_all_times_change() -> None:
     store = MemoryBlockstore()
     first = made.wheel(files, year=2024)
     made.import_into(store, first)
-    before = set(store.multihashes())
+    before = set(multihashes(store))
     second = made.wheel({**files, "demo/p7/module_7.py": b"changed\n"}, year=2025)
     imported = made.import_into(store, second)
     assert made.rebuilt(store, imported) == second
-    added = sum(store.size(CID(mh)) for mh in set(store.multihashes()) - before)
+    added = sum(store.size(CID(mh)) for mh in set(multihashes(store)) - before)
     assert added < len(second) * 0.06
 
 
@@ -130,9 +131,9 @@ def test_streamed_zips_with_descriptors() -> None:
 
 def test_rebuild_reports_a_missing_block() -> None:
     store, imported = made.round_trip(made.wheel())
-    for multihash in list(store.multihashes()):
+    for multihash in list(multihashes(store)):
         data = store.get(CID(multihash))
-        store.delete([CID(multihash)])
+        delete(store, [CID(multihash)])
         with pytest.raises(NotFound):
             made.rebuilt(store, imported)
         store.put([Block(CID(multihash), data)])

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.ipfs.archive import made
+from tests.ipfs.stores import multihashes
 
 from dpip.ipfs.archive import spool
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
@@ -123,7 +124,7 @@ def test_damaged_recipe_never_gives_wrong_data(data: st.DataObject) -> None:
     kind = data.draw(st.sampled_from(["zip", "tar.gz"]))
     store = MemoryBlockstore()
     imported = made.import_into(store, SMALL[kind])
-    hashes = sorted(store.multihashes())
+    hashes = sorted(multihashes(store))
     victim = data.draw(st.sampled_from(hashes))
     spoilt = bytearray(store.get(CID(victim)))
     if spoilt:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dpip.ipfs.blockstore import Block, Blockstore
+from dpip.ipfs.blockstore import Block, WritableBlockstore
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import NotFound
 
@@ -24,10 +24,10 @@ class BlockstoreConformance:
     """Conformance tests. `store` is an empty block store."""
 
     @pytest.fixture
-    def store(self) -> Blockstore:
+    def store(self) -> WritableBlockstore:
         raise NotImplementedError
 
-    def test_returns_what_was_put(self, store: Blockstore) -> None:
+    def test_returns_what_was_put(self, store: WritableBlockstore) -> None:
         blocks = [block(b""), block(b"a"), block(bytes(range(256)) * 4096)]
         store.put(blocks)
         for one in blocks:
@@ -35,7 +35,7 @@ class BlockstoreConformance:
             assert store.get(one.cid) == one.data
             assert store.size(one.cid) == len(one.data)
 
-    def test_misses_are_not_found(self, store: Blockstore) -> None:
+    def test_misses_are_not_found(self, store: WritableBlockstore) -> None:
         absent = CID.of(b"absent")
         assert not store.has(absent)
         for ask in (store.get, store.size):
@@ -43,38 +43,23 @@ class BlockstoreConformance:
                 ask(absent)
             assert not caught.value.permanent
 
-    def test_finds_by_multihash_under_any_codec_and_version(self, store: Blockstore) -> None:
+    def test_finds_by_multihash_under_any_codec_and_version(
+        self, store: WritableBlockstore
+    ) -> None:
         node = block(b"\x0a\x02\x08\x01", DAG_PB)
         store.put([node])
         for alias in (CID.v1(RAW, node.cid.multihash), CID(node.cid.multihash)):
             assert store.get(alias) == node.data
 
-    def test_put_is_idempotent(self, store: Blockstore) -> None:
+    def test_put_is_idempotent(self, store: WritableBlockstore) -> None:
         store.put([block(b"twice"), block(b"twice")])
         store.put([block(b"twice")])
-        assert list(store.multihashes()) == [CID.of(b"twice").multihash]
+        assert store.get(CID.of(b"twice")) == b"twice"
 
-    def test_lists_each_block_once(self, store: Blockstore) -> None:
-        blocks = [block(bytes([n])) for n in range(50)]
-        store.put(iter(blocks))
-        assert sorted(store.multihashes()) == sorted(one.cid.multihash for one in blocks)
-
-    def test_delete_ignores_missing_blocks(self, store: Blockstore) -> None:
-        store.put([block(b"one"), block(b"two")])
-        store.delete([CID.of(b"one"), CID.of(b"never there")])
-        assert not store.has(CID.of(b"one"))
-        with pytest.raises(NotFound):
-            store.get(CID.of(b"one"))
-        assert store.get(CID.of(b"two")) == b"two"
-        store.put([block(b"one")])
-        assert store.get(CID.of(b"one")) == b"one"
-
-    def test_nothing_to_put_or_delete_is_fine(self, store: Blockstore) -> None:
+    def test_nothing_to_put_is_fine(self, store: WritableBlockstore) -> None:
         store.put([])
-        store.delete([])
-        assert list(store.multihashes()) == []
 
-    def test_threads_may_share_it(self, store: Blockstore) -> None:
+    def test_threads_may_share_it(self, store: WritableBlockstore) -> None:
         failures: list[BaseException] = []
 
         def work(worker: int) -> None:
@@ -92,10 +77,10 @@ class BlockstoreConformance:
         for thread in threads:
             thread.join()
         assert not failures
-        assert len(list(store.multihashes())) == 4 * 20 + 1
+        assert all(store.has(CID.of(b"%d/%d" % (w, n))) for w in range(4) for n in range(20))
 
 
-def fill(store: Blockstore, blocks: Iterable[bytes]) -> list[CID]:
+def fill(store: WritableBlockstore, blocks: Iterable[bytes]) -> list[CID]:
     """Put raw blocks and return their CIDs."""
     made = [block(data) for data in blocks]
     store.put(made)

@@ -4,6 +4,7 @@ import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.conftest import Adder, Clock
+from tests.ipfs.stores import multihashes
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID, DAG_PB
@@ -102,7 +103,7 @@ def test_unpinned_archive_is_removed_with_its_blocks(
     assert collect(archives).archives == 0, "it is young"
     clock.now += 7200
     assert collect(archives).archives == 1
-    assert list(disk.multihashes()) == []
+    assert list(multihashes(disk)) == []
     assert archives.whole(archive) is None
 
 
@@ -110,7 +111,7 @@ def test_a_pin_made_during_the_sweep_is_respected(
     disk: DiskBlockstore, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fill(disk, [bytes([n]) * 10 for n in range(100)])
-    late = max(disk.multihashes())
+    late = max(multihashes(disk))
     clock.now += 7200
     update, first = ReachableBlocks.update, iter([True])
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from tests.ipfs.conformance.blockstore import fill
+from tests.ipfs.stores import delete
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.compaction import compact
@@ -29,7 +30,7 @@ def noise(count: int, length: int = 20_000) -> list[bytes]:
 def test_compaction_frees_space_and_keeps_used_blocks(store: DiskBlockstore) -> None:
     blocks = noise(100)
     cids = [cid for data in blocks for cid in fill(store, [data])]
-    store.delete(cids[::2])
+    delete(store, cids[::2])
     before = size(store)
     done = compact(store)
     assert done.packs > 0
@@ -43,7 +44,7 @@ def test_compaction_frees_space_and_keeps_used_blocks(store: DiskBlockstore) -> 
 def test_partly_used_frames_are_rewritten(store: DiskBlockstore) -> None:
     cids = fill(store, [b"line %d\n" % n * 50 for n in range(400)])
     keep = cids[5::10]
-    store.delete(set(cids) - set(keep))
+    delete(store, set(cids) - set(keep))
     assert compact(store).freed > 0
     assert [store.get(cid) for cid in keep] == [b"line %d\n" % n * 50 for n in range(5, 400, 10)]
     assert compact(store).packs == 0
@@ -57,7 +58,7 @@ def test_packs_without_unused_data_are_not_rewritten(store: DiskBlockstore) -> N
 
 
 def test_empty_pack_is_deleted(store: DiskBlockstore) -> None:
-    store.delete(fill(store, [b"one"]))
+    delete(store, fill(store, [b"one"]))
     assert compact(store).packs == 1
     assert size(store) == 0
     fill(store, [b"two"])
@@ -68,7 +69,7 @@ def test_empty_pack_is_deleted(store: DiskBlockstore) -> None:
 def test_reads_and_writes_during_compaction(store: DiskBlockstore) -> None:
     blocks = noise(120)
     cids = [cid for data in blocks for cid in fill(store, [data])]
-    store.delete(cids[::2])
+    delete(store, cids[::2])
     kept = dict(zip(cids[1::2], blocks[1::2], strict=True))
     failures: list[BaseException] = []
     done = threading.Event()

@@ -10,6 +10,7 @@ from tests.ipfs.archive import made
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import Adder, Clock, path_of
+from tests.ipfs.stores import delete, multihashes
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import frames, size_limit
@@ -69,7 +70,7 @@ def test_missing_recipe_blocks_are_restored_from_the_complete_file(
     add: Adder, archives: Archives, disk: DiskBlockstore, clock: Clock
 ) -> None:
     archive = add(made.wheel())
-    disk.delete([CID(next(disk.multihashes()))])
+    delete(disk, [CID(multihashes(disk)[0])])
     assert kinds(archives) != []
     assert all(repaired for _, repaired in kinds(archives, repair=True))
     assert kinds(archives) == []
@@ -115,7 +116,7 @@ def test_lost_index_is_rebuilt(
     pins.remove(loose, "gone")
     clock.now += 1000
     size_limit.trim(archives, 0)
-    before = set(disk.multihashes())
+    before = set(multihashes(disk))
     listed = [(one.sha256, one.filename, one.root, one.recipe) for one in archives.listing()]
     pinned = list(pins)
     disk.close()
@@ -124,7 +125,7 @@ def test_lost_index_is_rebuilt(
         DiskBlockstore(disk.folder)
     again = reindex(disk.folder, clock)
     restored = Archives(again)
-    assert set(again.multihashes()) == before
+    assert set(multihashes(again)) == before
     assert list(Pins(again)) == pinned
     assert [(o.sha256, o.filename, o.root, o.recipe) for o in restored.listing()] == listed
     assert kinds(restored) == []

@@ -6,6 +6,7 @@ import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.blockstore import BlockstoreConformance
 from tests.ipfs.disk.conftest import Adder, Clock
+from tests.ipfs.stores import leaf_cids
 
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
@@ -37,7 +38,7 @@ def test_leaves_end_at_members_and_have_at_most_one_mebibyte(
     add: Adder, archives: Archives
 ) -> None:
     store = ArchiveBlockstore(archives)
-    leaves = list(archives.leaf_cids(add(WHEEL)))
+    leaves = list(leaf_cids(archives, add(WHEEL)))
     assert max(store.size(cid) for cid in leaves) <= 2**20
     assert sum(store.size(cid) for cid in leaves) == len(WHEEL)
     assert len(leaves) > 6
@@ -46,9 +47,6 @@ def test_leaves_end_at_members_and_have_at_most_one_mebibyte(
 def test_leaves_count_as_blocks_but_are_not_stored(add: Adder, archives: Archives) -> None:
     archive = add(WHEEL)
     store = ArchiveBlockstore(archives)
-    everything = list(store.multihashes())
-    assert len(everything) == len(set(everything))
-    for cid in archives.leaf_cids(archive):
+    for cid in leaf_cids(archives, archive):
         assert store.has(cid)
-        assert cid.multihash in everything
         assert not archives.store.has(cid)

@@ -19,6 +19,12 @@ class TestConformance(BlockstoreConformance):
         return disk
 
 
+def test_each_block_is_counted_once(disk: DiskBlockstore) -> None:
+    fill(disk, [b"twice", b"twice", b"once"])
+    fill(disk, [b"twice"])
+    assert disk.count() == 2
+
+
 def test_blocks_are_there_for_another_process_and_after_reopening(disk: DiskBlockstore) -> None:
     cids = fill(disk, [b"one", b"two" * 50_000])
     other = DiskBlockstore(disk.folder)

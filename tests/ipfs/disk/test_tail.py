@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.checks import check
+from tests.ipfs.stores import delete
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import recovery
@@ -114,7 +115,7 @@ def test_existing_blocks_are_not_moved_by_recovery(disk: DiskBlockstore) -> None
     assert recovery.has_unrecorded_frames(disk.index, disk.packs)
     assert recovery.recover_frames(disk.index, disk.packs, 0) == 0
     assert disk.packs.size(1) == 2 * size
-    disk.delete([cids[1]])
+    delete(disk, [cids[1]])
     assert compact(disk, dead=0.0).packs == 1
     assert disk.get(cids[0]) == b"kept" * 40
     assert disk.get(other[0]) == b"other" * 30

@@ -196,10 +196,6 @@ def test_gateway_that_answered_is_asked_first(
         gateways.get(root)
 
 
-def test_gateways_are_read_only(stack: ExitStack) -> None:
-    gateways = client(stack, *serve(stack, MemoryBlockstore()))
-    for write in (lambda: gateways.put([]), lambda: gateways.delete([]), gateways.multihashes):
-        with pytest.raises(InvalidArgument):
-            write()
+def test_a_gateway_is_needed() -> None:
     with pytest.raises(InvalidArgument):
         GatewayBlockstore([])

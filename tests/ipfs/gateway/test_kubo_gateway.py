@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests import programs
 from tests.ipfs.gateway.asking import KEY, Reply, World
+from tests.ipfs.stores import multihashes
 
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block
@@ -69,7 +70,7 @@ def ask_kubo(kubo: Kubo, path: str, method: str, headers: dict[str, str]) -> Rep
 @pytest.fixture
 def both(world: World, kubo: Kubo) -> tuple[World, Kubo]:
     """Return the test data and a Kubo daemon with the same blocks and IPNS name."""
-    cids = [CID.v1(0x55, multihash) for multihash in world.store.multihashes()]
+    cids = [CID.v1(0x55, multihash) for multihash in multihashes(world.store)]
     blocks = (Block(cid, world.store.get(cid)) for cid in cids)
     kubo.rpc("dag/import", body=b"".join(car.write(cids[:1], blocks)), pin_roots=False)
     world.now = time.time_ns()

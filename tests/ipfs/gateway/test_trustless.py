@@ -6,6 +6,7 @@ import io
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.ipfs.stores import delete
 
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block
@@ -178,7 +179,7 @@ def test_response_for_missing_block_is_not_cached(world: World) -> None:
     inner, _ = world.directory(hello_txt=world.add(b"hello world"))
     outer, _ = world.directory(inner=(inner, 0))
     data = world.store.get(inner)
-    world.store.delete([inner])
+    delete(world.store, [inner])
     path = f"/ipfs/{outer}/inner/hello.txt?format=car"
     assert world.ask(path).car() == [str(outer)]
     world.store.put([Block(inner, data)])

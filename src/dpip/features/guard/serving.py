@@ -36,7 +36,7 @@ from dpip.ipfs.unixfs import children, get
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterator
 
     from starlette.requests import Request
     from starlette.responses import Response
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from dpip.base.handlers.responses import Handler
     from dpip.features.guard.policy import Guard
     from dpip.features.guard.rules import Notice
-    from dpip.ipfs import Block, Blockstore
+    from dpip.ipfs import Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.simple.server import FileHandler, RequestedFile
 
@@ -291,18 +291,6 @@ class GuardedBlockstore:
         """Return the block's length in bytes, or raise NotFound."""
         self._check(cid)
         return self._blocks.size(cid)
-
-    def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks."""
-        self._blocks.put(blocks)
-
-    def delete(self, cids: Iterable[CID]) -> None:
-        """Delete the blocks."""
-        self._blocks.delete(cids)
-
-    def multihashes(self) -> Iterator[bytes]:
-        """Iterate over the multihashes of all stored blocks."""
-        return self._blocks.multihashes()
 
     def _check(self, cid: CID) -> None:
         if (reason := self._blocked.reason(cid)) is not None:

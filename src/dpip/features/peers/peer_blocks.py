@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING
 
-from dpip.ipfs.errors import InvalidArgument, NotFound
+from dpip.ipfs import Blockstore
+from dpip.ipfs.errors import NotFound
 from dpip.ipfs.remote import DirectHttp, GatewayBlockstore, GatewayClient
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
-    from dpip.ipfs import CID, Block
+    from dpip.ipfs import CID
     from dpip.ipfs.remote import Dial
 
 MAX_PEERS = 5
@@ -20,7 +21,7 @@ REFRESH_INTERVAL = 2.0
 """Seconds between two updates of the list of peers."""
 
 
-class PeerBlockstore:
+class PeerBlockstore(Blockstore):
     """Read-only blockstore over reachable peers; blocks are verified by their hash.
 
     `urls` returns the base URLs of peers, preferred ones first. `dial` connects to them (default:
@@ -50,13 +51,6 @@ class PeerBlockstore:
         """Return a block from the first peer that has it. Raises NotFound."""
         return self._gateways_now(cid).get(cid)
 
-    def has(self, cid: CID) -> bool:
-        """Return whether a peer reports that it has a block."""
-        try:
-            return self._gateways_now(cid).has(cid)
-        except NotFound:
-            return False
-
     def size(self, cid: CID) -> int:
         """Return the size of a block, as reported by a peer."""
         return self._gateways_now(cid).size(cid)
@@ -67,18 +61,6 @@ class PeerBlockstore:
             return self._gateways_now(name).records(name)
         except NotFound:
             return []
-
-    def put(self, blocks: Iterable[Block]) -> NoReturn:  # noqa: ARG002 - the protocol's name
-        """Raise InvalidArgument: peers are read-only."""
-        raise InvalidArgument("peers are read-only")
-
-    def delete(self, cids: Iterable[CID]) -> NoReturn:  # noqa: ARG002 - the protocol's name
-        """Raise InvalidArgument: peers are read-only."""
-        raise InvalidArgument("peers are read-only")
-
-    def multihashes(self) -> Iterator[bytes]:
-        """Raise InvalidArgument: peers do not list their blocks."""
-        raise InvalidArgument("peers do not list their blocks")
 
     def _gateways_now(self, wanted: CID | str) -> GatewayBlockstore:
         with self._lock:

@@ -19,7 +19,7 @@ from dpip.features.published.keep import Keeper
 from dpip.features.published.refresh_heads import refresh
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import SCHEME, OrderedIndexes, PublishedIndex
-from dpip.ipfs import CachedBlockstore, FailoverBlockstore, SingleFlight
+from dpip.ipfs import CachedBlockstore, FailoverBlockstore
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.remote import GatewayBlockstore, in_thread
 from dpip.ipfs.unixfs import changed_entries
@@ -225,7 +225,7 @@ def open_followed_indexes(
         peers = PeerBlockstore(lambda: urls(names), dial, timeout=settings.timeouts.peer_block)
         gateways = [url for one in subscriptions for url in one.urls]
         remotes = GatewayBlockstore(open_remotes(settings, gateways, peers))
-        source = CachedBlockstore(SingleFlight(FailoverBlockstore([blocks, remotes])), CACHE)
+        source = CachedBlockstore(FailoverBlockstore([blocks, remotes]), CACHE)
     keeper = partial(
         Keeper,
         local=blocks,

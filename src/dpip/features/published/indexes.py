@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from dpip.base.timeouts import Timeouts
     from dpip.features.published.publish import ProjectChange, PublishedHead
-    from dpip.ipfs import Blockstore, ipns
+    from dpip.ipfs import WritableBlockstore, ipns
     from dpip.ipfs.disk import Archives
     from dpip.ipfs.ipns import PrivateKey, RecordStore
     from dpip.settings import Settings
@@ -250,7 +250,7 @@ def _temporary_pin(name: str) -> str:
 
 def renew_head(
     home: Path,
-    store: Blockstore,
+    store: WritableBlockstore,
     key: PrivateKey,
     record: ipns.Record,
     now: int,

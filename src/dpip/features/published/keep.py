@@ -24,7 +24,7 @@ from dpip.base.errors import DpipError
 from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published.snapshot import FILE_LIST
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE, put_file
-from dpip.ipfs import CID, DAG_PB, Block, BlockstoreWrapper, MemoryBlockstore, inline, unixfs
+from dpip.ipfs import CID, DAG_PB, Block, MemoryBlockstore, ObservedBlockstore, inline, unixfs
 from dpip.ipfs.disk import PARTIAL, Batch, Pins
 from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwritable
 from dpip.ipfs.unixfs import Kind, named_links
@@ -48,21 +48,6 @@ SPARE = 256 * 2**20
 """Free bytes on the disk below which no more is fetched: an index can be of any size."""
 
 
-class _Storing(BlockstoreWrapper):
-    """Stores the blocks that are read. A full disk is no error for the reader."""
-
-    def __init__(self, source: Blockstore, local: Blockstore) -> None:
-        super().__init__(source)
-        self._local = local
-
-    def get(self, cid: CID) -> bytes:
-        data = self.inner.get(cid)
-        with _unless_unwritable():
-            if not self._local.has(cid):
-                self._local.put([Block(cid, data)])
-        return data
-
-
 class Keeper:
     """Keeps one followed index. Thread-safe. Methods raise IpfsError.
 
@@ -81,11 +66,12 @@ class Keeper:
         add_archives: bool,
     ) -> None:
         self._label = label
+        self._local = local
         self._archives = local.archives
         self._pins = Pins(local.archives.store)
         self._network = network
         self._add_archives = add_archives
-        self.blocks: Blockstore = _Storing(source, local)
+        self.blocks: Blockstore = ObservedBlockstore(source, self._store)
         """Like `source`, but what is read is stored. Not for the content of archives."""
 
     def keep_pages(self, root: CID, name: str) -> None:
@@ -164,6 +150,12 @@ class Keeper:
         names = {name for root in self.roots() for name in _stored_entries(store, root)}
         # These two are in the root directory beside the projects.
         return names - {PAGE, FILE_LIST}
+
+    def _store(self, block: Block) -> None:
+        """Store a block that was read. A full disk is no error for the reader."""
+        with _unless_unwritable():
+            if not self._local.has(block.cid):
+                self._local.put([block])
 
     def _hold(self, root: CID) -> None:
         """Give a root a partial pin, which keeps the blocks below it that are stored."""

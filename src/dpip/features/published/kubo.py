@@ -104,8 +104,7 @@ class KuboConnection:
         with ipfs_errors():
             owner = keys(settings).get(SELF).name.encode("k")[-12:]
         self._engine = KuboEngine(self._kubo, ArchiveBlockstore(archives), owner)
-        self._names: list[str] = []
-        self._follower = NameFollower(self._kubo, (), records(settings))
+        self._follower = NameFollower(self._kubo, records(settings))
         self._syncing = threading.Lock()
         self._is_closed = False
         self._synced: object = None
@@ -116,17 +115,10 @@ class KuboConnection:
         return FailoverBlockstore([blocks, KuboBlockstore(self._kubo)])
 
     def follow(self, settings: Settings) -> None:
-        """Follow the IPNS names of these settings over PubSub."""
+        """Take the followed indexes of these settings, and their new heads from PubSub."""
         self._settings = settings
-        if self._names != (names := ipns_names(settings.followed_indexes)):
-            self._follower.stop()
-            self._names, self._follower = names, NameFollower(self._kubo, names, records(settings))
-            self._follower.start()
-
-    @property
-    def problem(self) -> str:
-        """Why names cannot be followed; empty if they can."""
-        return self._follower.problem
+        if names := ipns_names(settings.followed_indexes):
+            self._follower.step(names)
 
     def sync(self, *, if_due: bool = False) -> None:
         """Make the daemon hold what the home holds. Raises KuboUnavailable.
@@ -144,7 +136,6 @@ class KuboConnection:
     def close(self) -> None:
         """Stop a running sync, and wait for its end."""
         self._engine.stop()
-        self._follower.stop()
         with self._syncing:
             self._is_closed = True
         self._kubo.close()

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
     from pathlib import Path
 
-    from dpip.ipfs import Blockstore
+    from dpip.ipfs import WritableBlockstore
     from dpip.ipfs.disk import Archive, Archives
     from dpip.ipfs.ipns import PrivateKey
     from dpip.ipfs.unixfs import Link
@@ -110,7 +110,7 @@ class Publisher:
     def __init__(
         self,
         state: Path,
-        store: Blockstore,
+        store: WritableBlockstore,
         key: PrivateKey,
         *,
         pin: Callable[[CID], object] = lambda _: None,

@@ -18,7 +18,7 @@ from dpip.ipfs.errors import NotFound
 from dpip.store.content_store import ipfs_errors
 
 if TYPE_CHECKING:
-    from dpip.ipfs import Blockstore
+    from dpip.ipfs import WritableBlockstore
     from dpip.ipfs.ipns import PrivateKey
     from dpip.settings import Settings
 
@@ -27,7 +27,7 @@ RENEWAL_INTERVAL = 600.0
 """Seconds between calls of `renew`; records are renewed when half of their lifetime is left."""
 
 
-def renew(settings: Settings, blocks: Blockstore, now: int) -> list[ipns.Record]:
+def renew(settings: Settings, blocks: WritableBlockstore, now: int) -> list[ipns.Record]:
     """Renew and return the records that are due at `now`; keys with a password are skipped."""
     renewed = []
     for _, key in ipfs_content.keys(settings):
@@ -46,7 +46,7 @@ def renew(settings: Settings, blocks: Blockstore, now: int) -> list[ipns.Record]
 
 
 def _renewed(
-    settings: Settings, blocks: Blockstore, key: PrivateKey, now: int
+    settings: Settings, blocks: WritableBlockstore, key: PrivateKey, now: int
 ) -> ipns.Record | None:
     records = ipfs_content.records(settings)
     try:

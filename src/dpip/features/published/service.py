@@ -21,6 +21,8 @@ from dpip.features.published.republish import RENEWAL_INTERVAL, renew
 from dpip.home import Home
 from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
+from dpip.ipfs.kubo import POLL_INTERVAL
+from dpip.ipfs.remote import in_thread
 from dpip.node.access.policy import Access, Route
 from dpip.node.lifecycle import RELOAD_INTERVAL
 from dpip.node.routing import AND_BELOW
@@ -84,7 +86,16 @@ class PublishedService(Service):
         if (kubo := self.kubo) is not None:
             sync = partial(asyncio.to_thread, kubo.sync, if_due=True)
             supervisor.start("IPFS daemon", sync, every=SYNC_INTERVAL)
-            supervisor.include(lambda: {"IPNS over PubSub": kubo.problem})
+
+            def follow() -> None:
+                kubo.follow(self.followed.following.settings)
+
+            # The daemon may search the network for long, which must not delay the node's end.
+            supervisor.start(
+                "IPNS over PubSub",
+                lambda: asyncio.wrap_future(in_thread(follow)),
+                every=POLL_INTERVAL,
+            )
 
     async def aclose(self) -> None:
         """Stop keeping indexes, and close all connections."""
@@ -96,8 +107,6 @@ class PublishedService(Service):
     async def _apply_changes(self) -> None:
         """Catch up with `dpip index use`, which changes the setting while the node runs."""
         self._watch_followed_indexes()
-        if self.kubo is not None:
-            await asyncio.to_thread(self.kubo.follow, self.followed.following.settings)
 
     def _watch_followed_indexes(self) -> None:
         """Start the tasks for followed indexes once there are any."""

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
     from typing import BinaryIO
 
-    from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs import CID, Blockstore, WritableBlockstore
     from dpip.ipfs.disk import Archives
 
     ShowProgress = Callable[[int, int], object]
@@ -94,7 +94,9 @@ def make_snapshot(
     return Snapshot(root, private_root, FailoverBlockstore([ArchiveBlockstore(archives), memory]))
 
 
-def _write_index(store: Blockstore, archives: Archives, files: Collection[SnapshotFile]) -> CID:
+def _write_index(
+    store: WritableBlockstore, archives: Archives, files: Collection[SnapshotFile]
+) -> CID:
     directory = Directory(store)
     for name, of_project in groupby(sorted(files), lambda file: file.project):
         listed, stored = zip(*(_listed(archives, file) for file in of_project), strict=True)

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterable, Mapping, Sequence
 
-    from dpip.ipfs import Blockstore
+    from dpip.ipfs import WritableBlockstore
     from dpip.simple.model import File, Project
 
 
@@ -72,7 +72,9 @@ def _with_relative_url(file: File, stored: PublishedFile) -> File:
     return structs.replace(file, url=file.filename, core_metadata=metadata)
 
 
-def write_project(store: Blockstore, project: Project, stored: Mapping[str, PublishedFile]) -> Link:
+def write_project(
+    store: WritableBlockstore, project: Project, stored: Mapping[str, PublishedFile]
+) -> Link:
     """Write a project's directory and return the link to it."""
     page = published_page(project, stored)
     directory = Directory(store)
@@ -86,12 +88,12 @@ def write_project(store: Blockstore, project: Project, stored: Mapping[str, Publ
     return directory.write()
 
 
-def _add(directory: Directory, store: Blockstore, name: str, data: bytes) -> None:
+def _add(directory: Directory, store: WritableBlockstore, name: str, data: bytes) -> None:
     link = put_file(store, data)
     directory.set(name, link.cid, link.tsize)
 
 
-def put_file(store: Blockstore, data: bytes) -> Link:
+def put_file(store: WritableBlockstore, data: bytes) -> Link:
     """Store a small file and return the link to it."""
     blocks: list[Block] = []
     hasher = FileHasher(sink=blocks.append)
@@ -119,14 +121,14 @@ class PageLeaf:
         return cls(CID(cid), length)
 
 
-def put_leaf(store: Blockstore, data: bytes) -> PageLeaf:
+def put_leaf(store: WritableBlockstore, data: bytes) -> PageLeaf:
     """Store a leaf block of the root page."""
     cid = CID.of(data)
     store.put([Block(cid, data)])
     return PageLeaf(cid, len(data))
 
 
-def root_page(store: Blockstore, lines: Sequence[PageLeaf]) -> Link:
+def root_page(store: WritableBlockstore, lines: Sequence[PageLeaf]) -> Link:
     """Write the nodes that join header, lines and footer."""
     parts = [put_leaf(store, HEAD), *lines, put_leaf(store, TAIL)]
     leaves, at = [], 0
@@ -162,7 +164,7 @@ class RootPage:
     those in the table `published` of the same database. Works inside the caller's transaction.
     """
 
-    def __init__(self, database: sqlite3.Connection, store: Blockstore) -> None:
+    def __init__(self, database: sqlite3.Connection, store: WritableBlockstore) -> None:
         self._database = database
         self._store = store
 

@@ -32,13 +32,12 @@ from typing import TYPE_CHECKING, BinaryIO
 from dpip.base.system.files import open_shared
 
 from ..archive.store import LocalArchives, SharedArchiveStore, is_sha256
-from ..cid import CID, RAW
+from ..cid import CID
 from ..errors import ContentMismatch, InvalidArchive, NotFound
 from ..recipes import exporter
 from ..recipes import recipe as published
 from ..recipes.importer import take_apart
 from ..recipes.parallel import threads
-from ..unixfs.dag import children
 from .index import store_errors
 from .journal import Added, Removed
 from .pins import Pins
@@ -177,16 +176,6 @@ class Archives:
             with self.store.index.write() as db:
                 db.execute("UPDATE archives SET used = ? WHERE id = ?", (now, archive.id))
         return whole
-
-    def leaf_cids(self, archive: Archive) -> Iterator[CID]:
-        """Yield the leaves of the published file, in file order."""
-        stack = [archive.root]
-        while stack:
-            cid = stack.pop()
-            if cid.codec == RAW:
-                yield cid
-            else:
-                stack += reversed(children(cid, self.store.get(cid)))
 
     def touch(self, sha256s: Iterable[str]) -> None:
         """Update the last use of archives. Unknown ones are ignored."""

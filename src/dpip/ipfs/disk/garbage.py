@@ -102,7 +102,7 @@ def collect(
             remove_unpinned(archives, archive, marks, forget)
     # Many short transactions, because all other writers wait while one is open.
     last: bytes | None = b""
-    (total,) = store.index.read_one("SELECT count(*) FROM blocks")
+    total = store.count()
     while last is not None:
         progress(total, min(total, result.kept + result.young + result.blocks), "blocks")
         with store.index.write() as db:

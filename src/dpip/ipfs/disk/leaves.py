@@ -12,12 +12,13 @@ from abc import ABC, abstractmethod
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+from ..blockstore import WritableBlockstore
 from ..cid import CID, SHA2_256, verify
 from ..errors import ArchiveUnreadable, ContentMismatch, NotFound
 from .archives import leaf_key
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable
 
     from ..archive.store import StoredArchive
     from ..blockstore import Block
@@ -32,11 +33,8 @@ WINDOW_AGE = 5.0
 """Seconds for which they are reused. After that, an outage is noticed before a response starts."""
 
 
-class ArchiveBlockstore:
-    """The blocks of a store and the leaves of its archives.
-
-    `delete` does not delete leaves; they belong to the archive.
-    """
+class ArchiveBlockstore(WritableBlockstore):
+    """The blocks of a store and the leaves of its archives."""
 
     def __init__(self, archives: Archives) -> None:
         self.archives = archives
@@ -59,10 +57,6 @@ class ArchiveBlockstore:
                     continue
             raise
 
-    def has(self, cid: CID) -> bool:
-        """Return whether the store has the block."""
-        return self._store.has(cid) or bool(self._slices(cid))
-
     def size(self, cid: CID) -> int:
         """Return the block's length in bytes, or raise NotFound."""
         try:
@@ -76,19 +70,6 @@ class ArchiveBlockstore:
     def put(self, blocks: Iterable[Block]) -> None:
         """Store the blocks. Leaves are stored too, because their archive may be removed."""
         self._store.put(blocks)
-
-    def delete(self, cids: Iterable[CID]) -> None:
-        """Delete the blocks."""
-        self._store.delete(cids)
-
-    def multihashes(self) -> Iterator[bytes]:
-        """Iterate over the multihashes of all blocks and leaves without duplicates."""
-        yield from self._store.multihashes()
-        for archive in self.archives.listing():
-            for cid in self.archives.leaf_cids(archive):
-                first = self._slices(cid)[:1]
-                if first and first[0][0] == archive.sha256 and not self._store.has(cid):
-                    yield cid.multihash
 
     def _slices(self, cid: CID) -> list[Slice]:
         if cid.multihash[0] != SHA2_256:
@@ -121,10 +102,6 @@ class RestrictedBlockstore(ArchiveBlockstore, ABC):
         data = super().get(cid)
         self.note_served(cid, data)
         return data
-
-    def has(self, cid: CID) -> bool:
-        """Return whether the store has the block and it is not hidden."""
-        return not self.hides_block(cid) and super().has(cid)
 
     def size(self, cid: CID) -> int:
         """Return the block's length in bytes, or raise NotFound."""

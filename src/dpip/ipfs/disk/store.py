@@ -30,7 +30,7 @@ from cachetools import LRUCache
 from ..cid import CID, RAW, verify
 from ..errors import ContentMismatch, Damaged, NotFound
 from . import frames, recovery
-from .index import BlockIndex, add_frame, remove_block, store_errors, touch_block
+from .index import BlockIndex, add_frame, store_errors, touch_block
 from .journal import Journal
 from .packs import PACK, Packs
 
@@ -51,7 +51,7 @@ REBUILT_INDEX = "index.remade.sqlite"
 
 
 class DiskBlockstore:
-    """Blocks in packs below `folder`. See `Blockstore` for the methods.
+    """Blocks in packs below `folder`. See `WritableBlockstore` for the methods.
 
     `clock` returns seconds since the epoch and sets the time of writing. `reindexing` opens the
     store with a new index, which `reindex` fills. Raises Damaged if the index is missing or not
@@ -186,21 +186,9 @@ class DiskBlockstore:
             for block in blocks:
                 batch.add(block)
 
-    def delete(self, cids: Iterable[CID]) -> None:
-        """Delete the blocks. Compaction frees their space."""
-        with self.index.write() as db:
-            for cid in cids:
-                remove_block(db, cid.multihash)
-
-    def multihashes(self) -> Iterator[bytes]:
-        """Iterate over the multihashes of all blocks."""
-        # In pages, so that no query is open while the caller adds or deletes blocks.
-        last, step = b"", 1000
-        while rows := self.index.read(
-            "SELECT hash FROM blocks WHERE hash > ? ORDER BY hash LIMIT ?", last, step
-        ):
-            yield from (row[0] for row in rows)
-            last = rows[-1][0]
+    def count(self) -> int:
+        """Return the number of blocks."""
+        return int(self.index.read_one("SELECT count(*) FROM blocks")[0])
 
     def write(self, blocks: Sequence[Block]) -> None:
         """Write the blocks that are new, in one transaction."""

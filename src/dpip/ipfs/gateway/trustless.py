@@ -7,19 +7,18 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from .. import car, ipns
-from ..blockstore import Block
 from ..cid import CID, inline
 from ..errors import IpfsError, NoLink, NotFound
 from ..ipns.keys import parse_name
 from ..unixfs import dag
-from ..wrappers import BlockstoreWrapper
+from ..wrappers import ObservedBlockstore
 from .answer import GatewayResponse, disposition, error_response, joined, not_modified
 from .content import ContentRequest, ContentSource, Unresolvable
 from .formats import IPNS_RECORD, RAW, CarOptions, car_options
 from .ranges import ranged
 
 if TYPE_CHECKING:
-    from ..blockstore import Blockstore
+    from ..blockstore import Block
     from .request import ContentPath, GatewayRequest
 
 EMPTY_ROOT = CID.parse("bafkqaaa")
@@ -48,15 +47,17 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     """
     options = car_options(target.request, target.format)
     name = f"{target.root}_{target.segments[-1]}.car" if target.segments else f"{target.root}.car"
-    recorded = RecordingBlockstore(source.store)
+    read: list[Block] = []
     try:
-        resolved = dag.resolve(recorded, target.root, target.segments)
+        resolved = dag.resolve(
+            ObservedBlockstore(source.store, read.append), target.root, target.segments
+        )
         if inline(resolved.cid) is None and not source.store.has(resolved.cid):
             raise NotFound(f"no block {resolved.cid}")
     except NoLink:
         resolved = None
     except NotFound:
-        if not recorded.blocks:
+        if not read:
             raise
         resolved = None
     roots = (target.root,) if resolved is None else resolved.roots
@@ -65,7 +66,7 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     if unchanged := not_modified(target.request, headers):
         return unchanged
     if resolved is None:
-        proof = b"".join(car.write([EMPTY_ROOT], recorded.blocks))
+        proof = b"".join(car.write([EMPTY_ROOT], read))
         return GatewayResponse(HTTPStatus.OK, headers, proof)
     found = car.select(
         source.store, resolved, options.scope, options.byte_range, duplicates=options.duplicates
@@ -95,20 +96,6 @@ def record(source: ContentSource, request: GatewayRequest, path: ContentPath) ->
     }
     headers |= _download_headers(request, IPNS_RECORD, f"{path.root}.ipns-record")
     return not_modified(request, headers) or GatewayResponse(HTTPStatus.OK, headers, found.raw)
-
-
-class RecordingBlockstore(BlockstoreWrapper):
-    """Records the blocks that are read, in order."""
-
-    def __init__(self, inner: Blockstore) -> None:
-        super().__init__(inner)
-        self.blocks: list[Block] = []
-
-    def get(self, cid: CID) -> bytes:
-        """Return the block's bytes."""
-        data = self.inner.get(cid)
-        self.blocks.append(Block(cid, data))
-        return data
 
 
 def _download_headers(request: GatewayRequest, media_type: str, name: str) -> dict[str, str]:

@@ -6,7 +6,7 @@ daemon hold what `Holdings` lists, and `NameFollower` gets new records of IPNS n
 
 from .blockstore import KuboBlockstore
 from .engine import Holdings, KuboEngine
-from .follow import NameFollower
+from .follow import POLL_INTERVAL, NameFollower
 from .rpc import Kubo
 
-__all__ = ["Holdings", "Kubo", "KuboBlockstore", "KuboEngine", "NameFollower"]
+__all__ = ["POLL_INTERVAL", "Holdings", "Kubo", "KuboBlockstore", "KuboEngine", "NameFollower"]

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ..blockstore import Blockstore
 from ..cid import CID, verify
 from ..errors import NotFound
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from ..blockstore import Block
     from .rpc import Kubo
 
 
-class KuboBlockstore:
+class KuboBlockstore(Blockstore):
     """Blocks of a Kubo daemon, verified when they are read.
 
     With `offline`, only blocks in the daemon's store are found; otherwise `get` waits while the
-    daemon fetches them from its peers. `put` stores single blocks; for a whole DAG use
-    `Kubo.dag_import`. Pinned blocks are not deleted.
+    daemon fetches them from its peers.
     """
 
     def __init__(self, kubo: Kubo, *, offline: bool = True) -> None:
@@ -29,14 +26,6 @@ class KuboBlockstore:
     def get(self, cid: CID) -> bytes:
         """Return the block's bytes, or raise NotFound, Unavailable or ContentMismatch."""
         return verify(cid, self._kubo.block_get(cid, offline=self._offline))
-
-    def has(self, cid: CID) -> bool:
-        """Return whether the daemon has the block or can fetch it."""
-        try:
-            self._kubo.block_size(cid, offline=self._offline)
-        except NotFound:
-            return False
-        return True
 
     def size(self, cid: CID) -> int:
         """Return the block's length in bytes."""
@@ -52,16 +41,3 @@ class KuboBlockstore:
     def close(self) -> None:
         """Close idle connections."""
         self._kubo.close()
-
-    def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks in the daemon."""
-        for block in blocks:
-            self._kubo.block_put(block.data, block.cid.codec_name)
-
-    def delete(self, cids: Iterable[CID]) -> None:
-        """Delete the blocks that are not pinned."""
-        self._kubo.block_rm(cids)
-
-    def multihashes(self) -> Iterator[bytes]:
-        """Iterate over the multihashes of the daemon's blocks."""
-        return (cid.multihash for cid in self._kubo.refs_local())

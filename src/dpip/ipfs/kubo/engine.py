@@ -77,7 +77,7 @@ class KuboEngine:
 
     def is_known(self) -> bool:
         """Return whether the daemon's repository has seen a `sync`. Raises IpfsError."""
-        return self._mounted(self._held) is not None
+        return self._kubo.files_cid(self._held) is not None
 
     def forget(self) -> None:
         """Send parts and records again in the next `sync`: the network forgets records."""
@@ -131,14 +131,14 @@ class KuboEngine:
 
     def _pin(self, root: CID, index: str | None) -> None:
         """Pin a DAG. Send nothing, or only the changes of an index, if that is enough."""
-        base = self._mounted(f"{MFS_ROOT}/{index}") if index else None
+        base = self._kubo.files_cid(f"{MFS_ROOT}/{index}") if index else None
         with contextlib.suppress(NotFound, RpcError):
             if base is not None:
                 self._send(root, lambda: difference(self._store, root, base))
-            self._kubo.pin_add(root, self._pin_name, offline=True)
+            self._kubo.pin_add(root, self._pin_name)
             return
         self._send(root, lambda: walk(self._store, root))
-        self._kubo.pin_add(root, self._pin_name, offline=True)
+        self._kubo.pin_add(root, self._pin_name)
 
     def _unpin(self, root: CID, *, is_mounted: bool) -> None:
         """Remove a pin. Blocks that MFS would keep are deleted, unless other pins need them."""
@@ -152,7 +152,7 @@ class KuboEngine:
             if f"{name}@{root}" not in held:
                 self._send(root, partial(self._blocks, [root]))
                 self._kubo.files_cp(root, f"{self._held}/{name}@{root}")
-        if self._mounted(f"{MFS_ROOT}/{name}") != roots[0]:
+        if self._kubo.files_cid(f"{MFS_ROOT}/{name}") != roots[0]:
             self._kubo.files_replace(roots[0], f"{MFS_ROOT}/{name}")
             self._kubo.files_flush(MFS_ROOT)
 
@@ -168,7 +168,7 @@ class KuboEngine:
                 self._kubo.name_put(name, record)
             except (RpcError, NotFound) as error:
                 if is_own:
-                    raise RpcError(f"the IPNS record of {name}: {error}", 500) from None
+                    raise RpcError(f"the IPNS record of {name}: {error}") from None
             self._sent.add(record)
 
     def _blocks(self, cids: Iterable[CID]) -> Iterator[Block]:
@@ -180,13 +180,7 @@ class KuboEngine:
                 self._check_stopped()
                 yield chunk
 
-        self._kubo.dag_import(chunks, pin=False)
-
-    def _mounted(self, path: str) -> CID | None:
-        try:
-            return self._kubo.files_stat(path).cid
-        except NotFound:
-            return None
+        self._kubo.dag_import(chunks)
 
     def _check_stopped(self) -> None:
         if self._stopped:

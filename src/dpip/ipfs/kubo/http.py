@@ -7,11 +7,10 @@ message determines the exception.
 from __future__ import annotations
 
 import base64
-import contextlib
 import http.client
+import io
 import json
-from collections.abc import Callable, Generator, Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 from urllib.parse import urlencode
@@ -20,7 +19,6 @@ from ..errors import IpfsError, NotFound, Unavailable
 from ..remote.connections import ConnectionPool, HttpRequest
 
 MAX_ERROR_BODY = 64 * 2**10
-READ_SIZE = 256 * 2**10
 NOT_FOUND_SIGNS = (
     "could not find",
     "not found",
@@ -32,26 +30,15 @@ NOT_FOUND_SIGNS = (
 
 
 class RpcError(IpfsError):
-    """The daemon refused a request. `status` is the HTTP status."""
-
-    def __init__(self, message: str, status: int) -> None:
-        super().__init__(message)
-        self.status = status
+    """The daemon refused a request."""
 
 
 class Unauthorized(RpcError):
     """The daemon rejected the credentials (`API.Authorizations` in its configuration)."""
 
 
-@dataclass(frozen=True, slots=True)
-class FilePart:
-    """A file in a multipart body. `chunks` is called for each attempt."""
-
-    chunks: Callable[[], Iterable[bytes]]
-    name: str = "file"
-
-
-Params = Iterable[tuple[str, str]]
+Upload = Callable[[], Iterable[bytes]]
+"""Returns the chunks of a file. It is called for each attempt."""
 BOUNDARY = "dpip-7c1f0a5b9e3d4f62"
 
 
@@ -71,60 +58,60 @@ class RpcClient:
         """Close idle connections."""
         self._connections.close()
 
-    def call(
-        self, command: str, params: Params = (), part: FilePart | None = None, *, timeout: float = 0
-    ) -> dict[str, Any]:
-        """Return the JSON object of the response ({} if it is empty)."""
-        lines = list(self.lines(command, params, part, timeout=timeout))
+    def read(
+        self,
+        command: str,
+        *args: object,
+        upload: Upload | None = None,
+        timeout: float = 0,
+        **options: str | bool,
+    ) -> bytes:
+        """Run a command as `ipfs` would, and return its output. `upload` is its input file.
+
+        In the names of options, `_` stands for `-`. Raises Unavailable if the daemon is not
+        reachable or the connection breaks.
+        """
+        params = [("arg", str(arg)) for arg in args]
+        for name, value in options.items():
+            text = value if isinstance(value, str) else json.dumps(value)
+            params.append((name.replace("_", "-"), text))
+        headers, body = dict(self._headers), None
+        if upload is not None:
+            headers["Content-Type"] = f"multipart/form-data; boundary={BOUNDARY}"
+            body = partial(multipart, upload)
+        request = HttpRequest("POST", f"/api/v0/{command}?{urlencode(params)}", headers, body)
+        try:
+            with self._connections.exchange(request, timeout=timeout) as response:
+                if response.status != 200:
+                    raise _refusal(response)
+                if message := response.headers.get("X-Stream-Error"):
+                    raise _to_exception(message, 500)
+                return response.read()
+        except TimeoutError:
+            raise Unavailable(f"timeout waiting for Kubo ({command})") from None
+        except (OSError, http.client.HTTPException) as error:
+            why = str(error) or type(error).__name__
+            raise Unavailable(f"cannot reach Kubo ({command}): {why}") from None
+
+    def lines(self, command: str, *args: object, **options: Any) -> Iterator[dict[str, Any]]:
+        """Like `read`, but yield the JSON objects of the output, one per line."""
+        output = self.read(command, *args, **options)
+        return (_decode(line) for line in io.BytesIO(output) if line.strip())
+
+    def call(self, command: str, *args: object, **options: Any) -> dict[str, Any]:
+        """Like `read`, but return the last JSON object of the output; {} if there is none."""
+        lines = list(self.lines(command, *args, **options))
         return lines[-1] if lines else {}
 
-    def lines(
-        self, command: str, params: Params = (), part: FilePart | None = None, *, timeout: float = 0
-    ) -> Generator[dict[str, Any], None, None]:
-        """Yield the JSON objects of the response, one per line."""
-        pending = b""
-        answered = self.chunks(command, params, part, timeout=timeout, eager=True)
-        with contextlib.closing(answered) as chunks:
-            for chunk in chunks:
-                *complete, pending = (pending + chunk).split(b"\n")
-                yield from (_decode(line) for line in complete if line.strip())
-        if pending.strip():
-            yield _decode(pending)
 
-    def chunks(
-        self, command: str, params: Params = (), part: FilePart | None = None, *,
-        timeout: float = 0, eager: bool = False,
-    ) -> Generator[bytes, None, None]:  # fmt: skip
-        """Yield the response in large pieces, or with `eager` as soon as data arrives.
-
-        Raises Unavailable if the daemon is not reachable or the connection breaks.
-        """
-        headers, body = dict(self._headers), None
-        if part is not None:
-            headers["Content-Type"] = f"multipart/form-data; boundary={BOUNDARY}"
-            body = partial(multipart, part)
-        target = f"/api/v0/{command}?{urlencode(list(params))}"
-        request = HttpRequest("POST", target, headers, body)
-        with (
-            _mapped(command),
-            self._connections.exchange(request, timeout=timeout) as response,
-        ):
-            if response.status != 200:
-                raise _refusal(response)
-            read = response.read1 if eager else response.read
-            while chunk := read(READ_SIZE):
-                yield chunk
-            _check_trailer(response)
-
-
-def multipart(part: FilePart) -> Iterator[bytes]:
+def multipart(upload: Upload) -> Iterator[bytes]:
     """Yield a multipart body with one file."""
     yield (
         f"--{BOUNDARY}\r\n"
-        f'Content-Disposition: form-data; name="file"; filename="{part.name}"\r\n'
+        'Content-Disposition: form-data; name="file"; filename="file"\r\n'
         "Content-Type: application/octet-stream\r\n\r\n"
     ).encode()
-    yield from (chunk for chunk in part.chunks() if chunk)
+    yield from (chunk for chunk in upload() if chunk)
     yield f"\r\n--{BOUNDARY}--\r\n".encode()
 
 
@@ -159,28 +146,9 @@ def _refusal(response: http.client.HTTPResponse) -> IpfsError:
 
 def _to_exception(message: str, status: int) -> IpfsError:
     if status in {401, 403}:
-        return Unauthorized(f"the IPFS daemon rejected the credentials: {message}", status)
+        return Unauthorized(f"the IPFS daemon rejected the credentials: {message}")
     if any(sign in message for sign in NOT_FOUND_SIGNS):
         return NotFound(message)
     if status in {429, 502, 503, 504} or "context deadline exceeded" in message:
         return Unavailable(message)
-    return RpcError(message, status)
-
-
-def _check_trailer(response: http.client.HTTPResponse) -> None:
-    """Raise the error that Kubo sends after an incomplete body."""
-    message = response.headers.get("X-Stream-Error")
-    if message:
-        raise _to_exception(message, 500)
-
-
-@contextlib.contextmanager
-def _mapped(command: str) -> Iterator[None]:
-    try:
-        yield
-    except TimeoutError:
-        raise Unavailable(f"timeout waiting for Kubo ({command})") from None
-    except (OSError, http.client.HTTPException) as error:
-        raise Unavailable(
-            f"cannot reach Kubo ({command}): {error or type(error).__name__}"
-        ) from None
+    return RpcError(message)

@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 from urllib.parse import quote
 
+from ..blockstore import Blockstore
 from ..cid import CID, inline, verify
 from ..errors import (
     ContentMismatch,
@@ -28,9 +29,8 @@ from ..errors import (
 from .connections import ConnectionPool, HttpRequest
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
-    from ..blockstore import Block
     from .connections import Dial
 
 MAX_BLOCK = 4 * 2**20
@@ -164,7 +164,7 @@ class GatewayClient:
         return answer
 
 
-class GatewayBlockstore:
+class GatewayBlockstore(Blockstore):
     """Read-only block store over several gateways or other remotes, in order of preference."""
 
     def __init__(self, remotes: Sequence[Remote], *, hedge_after: float = 0.3) -> None:
@@ -184,29 +184,9 @@ class GatewayBlockstore:
         data = inline(cid)  # an identity CID contains its data, so nobody has to be asked
         return data if data is not None else self._first(lambda remote: remote.get(cid))
 
-    def has(self, cid: CID) -> bool:
-        """Return whether any gateway reports that it has the block."""
-        try:
-            self.size(cid)
-        except NotFound:
-            return False
-        return True
-
     def size(self, cid: CID) -> int:
         """Return the block's length from the first gateway that has it."""
         return self._first(lambda remote: remote.size(cid))
-
-    def put(self, blocks: Iterable[Block]) -> None:  # noqa: ARG002 - the protocol's name
-        """Raise InvalidArgument: gateways are read-only."""
-        raise InvalidArgument("a gateway cannot be written to")
-
-    def delete(self, cids: Iterable[CID]) -> None:  # noqa: ARG002 - the protocol's name
-        """Raise InvalidArgument: gateways are read-only."""
-        raise InvalidArgument("a gateway cannot be written to")
-
-    def multihashes(self) -> Iterator[bytes]:
-        """Raise InvalidArgument: gateways cannot list their blocks."""
-        raise InvalidArgument("a gateway does not list its blocks")
 
     def records(self, name: str) -> list[bytes]:
         """Return the IPNS records of all gateways that have one for a name, unverified."""

@@ -19,7 +19,7 @@ from .nodes import Kind
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from ..blockstore import Blockstore, Sink
+    from ..blockstore import Sink, WritableBlockstore
     from ..cid import CID
 
 MAX_PLAIN = 256 * 1024
@@ -55,7 +55,7 @@ class Directory:
     """
 
     def __init__(
-        self, store: Blockstore, cid: CID | None = None, *, max_plain: int = MAX_PLAIN
+        self, store: WritableBlockstore, cid: CID | None = None, *, max_plain: int = MAX_PLAIN
     ) -> None:
         self._store = store
         self._max_plain = max_plain

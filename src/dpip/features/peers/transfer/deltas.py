@@ -26,7 +26,7 @@ from dpip.ipfs.unixfs import children, get, named_links
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from dpip.ipfs import Blockstore
+    from dpip.ipfs import WritableBlockstore
 
 log = logging.getLogger(__name__)
 MIN_SIZE = 2**16
@@ -54,7 +54,7 @@ class Recipes:
     `has_public` returns whether a block is stored, and everybody may know that.
     """
 
-    def __init__(self, blocks: Blockstore, has_public: Callable[[CID], bool]) -> None:
+    def __init__(self, blocks: WritableBlockstore, has_public: Callable[[CID], bool]) -> None:
         self.blocks = blocks
         self.has_public = has_public
         # Not the default thread pool, which a sync of many files would fill.
@@ -123,7 +123,7 @@ class Delta:
 
     def __init__(
         self,
-        blocks: Blockstore,
+        blocks: WritableBlockstore,
         size: int,
         request: Callable[[Sequence[CID]], Awaitable[bytes]],
         has: Callable[[CID], bool],
