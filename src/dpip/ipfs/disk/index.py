@@ -27,11 +27,10 @@ from dpip.base.system.read_pool import ReadPool
 from ..errors import Damaged, NewerFormat, OlderFormat, Unavailable, Unwritable
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
     from ..blockstore import Block
-    from ..cid import CID
     from .frames import Frame
 
 
@@ -114,19 +113,15 @@ class BlockIndex:
         return next(iter(self.read(query, *values)), None)
 
     @contextmanager
-    def write(self, *, sync: bool = True) -> Iterator[sqlite3.Connection]:
+    def write(self) -> Iterator[sqlite3.Connection]:
         """Run a write transaction, which is exclusive among all processes.
 
-        Commits unless it raises.
-
-        Without `sync`, a power failure may undo it together with later transactions that were not
-        synced. The next synced transaction makes all of them durable.
+        Commits unless it raises. The commit is synced, so a power failure does not undo it.
         """
         with self._writing, store_errors(self._path):
             if self._writer.in_transaction:
                 yield self._writer
                 return
-            self._writer.execute(f"PRAGMA synchronous = {'FULL' if sync else 'NORMAL'}")
             self._writer.execute("BEGIN IMMEDIATE")
             try:
                 yield self._writer
@@ -134,13 +129,6 @@ class BlockIndex:
                 self._writer.execute("ROLLBACK")
                 raise
             self._writer.execute("COMMIT")
-
-    def sync(self) -> None:
-        """Make all committed transactions durable."""
-        with self.write() as db:
-            # An empty transaction would not sync the disk.
-            (count,) = db.execute("SELECT changes FROM pinned").fetchone()
-            db.execute("UPDATE pinned SET changes = ?", (count,))
 
     def close(self) -> None:
         """Close every connection. Other threads may finish their query or transaction.
@@ -178,40 +166,20 @@ def _of_sqlite(error: sqlite3.DatabaseError, where: Path) -> Damaged | Unavailab
     return Damaged(f"{where}: {text}")
 
 
-def add_frame(
-    db: sqlite3.Connection,
-    place: tuple[int, int],
-    frame: Frame,
-    now: int,
-    only: Collection[bytes] | None = None,
-) -> None:
-    """Add a frame at `place` (pack, offset) and its blocks to the index.
-
-    With `only`, just the blocks with these multihashes; the others count as unused.
-    """
+def add_frame(db: sqlite3.Connection, place: tuple[int, int], frame: Frame, now: int) -> None:
+    """Add a frame at `place` (pack, offset) and its blocks to the index."""
     pack, at = place
-    start, rows, wanted = 0, [], 0
-    for cid, size in zip(frame.cids, frame.sizes, strict=True):
-        if only is None or cid.multihash in only:
-            rows.append((cid.multihash, cid.codec, start, size))
-            wanted += size
-        start += size
     made = db.execute(
         "INSERT INTO frames (pack, at, length, data_at, plain, zstd, live, wanted, touched)"
         " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)",
         (pack, at, frame.length, frame.data_at, frame.plain_size, frame.compressed,
-         len(rows), wanted, now),
+         len(frame.cids), frame.plain_size, now),
     )  # fmt: skip
-    db.executemany(
-        "INSERT OR REPLACE INTO blocks VALUES (?, ?, ?, ?, ?)",
-        ((multihash, codec, made.lastrowid, at, size) for multihash, codec, at, size in rows),
-    )
-
-
-def has_block(db: sqlite3.Connection, cid: CID) -> bool:
-    """Return whether the block is in the index."""
-    row = db.execute("SELECT 1 FROM blocks WHERE hash = ?", (cid.multihash,)).fetchone()
-    return row is not None
+    start, rows = 0, []
+    for cid, size in zip(frame.cids, frame.sizes, strict=True):
+        rows.append((cid.multihash, cid.codec, made.lastrowid, start, size))
+        start += size
+    db.executemany("INSERT OR REPLACE INTO blocks VALUES (?, ?, ?, ?, ?)", rows)
 
 
 def touch_block(db: sqlite3.Connection, block: Block, now: int) -> bool:

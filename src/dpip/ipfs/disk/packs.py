@@ -72,13 +72,6 @@ class Packs:
         db.execute("UPDATE packs SET size = ? WHERE id = ?", (at, pack))
         return places
 
-    def size(self, pack: int) -> int:
-        """Return the size of a pack file in bytes, or 0 if it is missing."""
-        try:
-            return self.path(pack).stat().st_size
-        except OSError:
-            return 0
-
     def read(self, pack: int, at: int, length: int) -> bytes:
         """Return data from a pack. Raises FileNotFoundError if it was deleted."""
         with self._lock:

@@ -11,7 +11,8 @@ a pack. Deleting a block only changes the index. `compaction` later copies the b
 to another pack, and deletes the old one.
 
 A write appends frames to a pack, syncs it, and then commits to the index. So the index never refers
-to missing data. This commit itself is not synced; `recovery` explains why nothing is lost.
+to missing data. The commit is synced too. What a crash leaves in a pack without one was never
+reported as stored, and the next write truncates it.
 
 A node and several commands may have the store open at once. The write transaction of the index is
 the only lock between them, and packs are written only inside it. So some methods open one although
@@ -29,7 +30,7 @@ from cachetools import LRUCache
 
 from ..cid import CID, RAW, verify
 from ..errors import ContentMismatch, Damaged, NotFound
-from . import frames, recovery
+from . import frames
 from .index import BlockIndex, add_frame, store_errors, touch_block
 from .journal import Journal
 from .packs import PACK, Packs
@@ -82,21 +83,12 @@ class DiskBlockstore:
         self._cache: LRUCache[int, bytes] = LRUCache(CACHE, getsizeof=len)
         """Decompressed frames by number. An index never reuses a number, so none becomes stale."""
         self._lock = threading.Lock()
-        if not reindexing:
-            self._recover(place)
-
-    def _recover(self, place: Path) -> None:
-        """Clean up after a process that was killed, or after a power failure.
-
-        Both conditions are tested without the lock, so opening a sound store waits for no writer.
-        What they see may be a write in progress; the repairs look again once they have the lock.
-        """
-        if self.stray_packs():
+        # Tested without the lock, so that opening a sound store waits for no writer. It may be a
+        # write in progress; both steps look again once they have the lock.
+        if not reindexing and self.stray_packs():
             # Packs are strays only if the index that does not know them is intact.
             self._check_index(place)
             self.drop_strays()
-        if recovery.has_unrecorded_frames(self.index, self.packs):
-            recovery.recover_frames(self.index, self.packs, int(self.clock()))
 
     def reopen_if_deleted(self) -> None:
         """Continue with what the folder has now, if somebody has deleted the open index.
@@ -192,7 +184,7 @@ class DiskBlockstore:
 
     def write(self, blocks: Sequence[Block]) -> None:
         """Write the blocks that are new, in one transaction."""
-        with self.index.write(sync=False) as db:
+        with self.index.write() as db:
             now = int(self.clock())
             # A block that is stored already may be garbage that is about to be collected. Touching
             # it makes it count as new, so that it stays until this writer has pinned its root.
@@ -204,11 +196,6 @@ class DiskBlockstore:
             places = self.packs.append(db, encoded)
             for frame, place in zip(encoded, places, strict=True):
                 add_frame(db, place, frames.decode(frame), now)
-        has_started_pack = bool(places) and places[0][1] == 0
-        if has_started_pack:
-            # Recovery looks for lost frames only in the last pack that the index knows. If a power
-            # failure undid this commit, the new pack would be deleted as a stray.
-            self.index.sync()
 
     def _find(self, cid: CID) -> tuple[int, int, int]:
         """Return the frame of a block, its offset there, and its size."""
