@@ -85,7 +85,7 @@ def readers() -> list[Reader]:
             "varint", [varint.encode(n) for n in (0, 300, 2**63)], lambda b: varint.decode(b, 0)
         ),
         Reader("cid", [some[0].cid.raw, CID.parse("bafkqaaa").raw], CID.from_bytes),
-        Reader("multibase", [b"bafkqaaa", b"zabc", b"k51q", b"uAQID"], _multibase),
+        Reader("multibase", [b"bafkqaaa", b"zabc", b"k51q", b"f0102"], _multibase),
         Reader("dag-pb", nodes, dagpb.decode),
         Reader("unixfs", nodes, lambda b: unixfs.read(CID.of(b, DAG_PB), b)),
         Reader("dag-cbor", [cbor], dagcbor.decode),
@@ -128,7 +128,7 @@ def _there_and_back(data: bytes) -> None:
     store = MemoryBlockstore()
     found = importer.take_apart(memoryview(data), lambda block: store.put([block]))
     out = bytearray()
-    exporter.rebuild(store.get, found.cid, out.extend)
+    exporter.rebuild(store.get, found, out.extend)
     assert out == data
 
 
@@ -155,7 +155,7 @@ def _tar_members(data: bytes) -> None:
 def _recipe(name: str, archive: bytes) -> Reader:
     """Return a function that rebuilds an archive after replacing a block of its recipe."""
     apart: list[Block] = []
-    root = importer.take_apart(memoryview(archive), apart.append).cid
+    root = importer.take_apart(memoryview(archive), apart.append)
 
     def read(data: bytes) -> None:
         for victim in apart[-6:]:

@@ -89,12 +89,10 @@ def test_unixfs_round_trips(data: unixfs.Data) -> None:
     assert unixfs.decode(unixfs.encode(data)) == data
 
 
-def test_unixfs_reads_mode_time_and_packed_sizes() -> None:
+def test_unixfs_reads_packed_sizes_and_ignores_mode_and_time() -> None:
     message = bytes.fromhex("0802 1803 2202 0102 38a403 4210 08ffffffffffffffffff01 1505000000")
     data = unixfs.decode(message)
     assert data.blocksizes == (1, 2)
-    assert data.mode == 0o644
-    assert data.mtime == (-1, 5)
 
 
 @given(links, st.integers(0, 60), st.integers(0, 255))

@@ -1,30 +1,20 @@
 """Exceptions of the package.
 
-`permanent` tells a caller whether to retry or ask another source: a missing block may exist
-elsewhere, but an invalid block is invalid everywhere.
+After NotFound, Unavailable and ContentMismatch it is worth asking again, or another source: a
+missing block may exist elsewhere, but an invalid block is invalid everywhere.
 """
-
-from __future__ import annotations
-
-from typing import ClassVar
 
 
 class IpfsError(Exception):
     """Base class of all errors that this package raises."""
 
-    permanent: ClassVar[bool] = True
-
 
 class NotFound(IpfsError):
     """The block, record or path does not exist here. Another source may have it."""
 
-    permanent = False
-
 
 class Unavailable(IpfsError):
     """A source did not answer, or cannot answer now."""
-
-    permanent = False
 
 
 class ArchiveUnreadable(Unavailable):
@@ -33,8 +23,6 @@ class ArchiveUnreadable(Unavailable):
 
 class ContentMismatch(IpfsError):
     """Data does not match its CID. Another source may have the right data."""
-
-    permanent = False
 
 
 class InvalidCid(IpfsError):

@@ -1,14 +1,13 @@
 """Multibase: text whose first letter names the encoding of the rest.
 
-https://github.com/multiformats/multibase: base16 (f, F), base32 (b, B), base36 (k, K), base58btc
-(z), base64 (m), base64url (u) and base64urlpad (U). Decoding is strict: each byte string has one
-text in each base.
+https://github.com/multiformats/multibase: base16 (f), base32 (b), base36 (k) and base58btc (z), in
+which CIDs and IPNS names are written. Decoding is strict: each byte string has one text in each
+base.
 """
 
 from __future__ import annotations
 
 import base64
-import binascii
 from typing import TYPE_CHECKING
 
 from .errors import InvalidCid
@@ -38,7 +37,7 @@ def decode(text: str) -> bytes:
         raise InvalidCid(f"multibase text of {len(text)} characters is too long")
     try:
         data = _CODECS[text[0]][1](text[1:])
-    except (ValueError, binascii.Error):
+    except ValueError:
         raise InvalidCid(f"not valid in base {text[0]!r}: {text[:80]!r}") from None
     if _CODECS[text[0]][0](data) != text[1:]:
         raise InvalidCid(f"not the canonical text in base {text[0]!r}: {text[:80]!r}")
@@ -80,34 +79,12 @@ def _from_radix(text: str, alphabet: str) -> bytes:
     return bytes(zeros) + number.to_bytes((number.bit_length() + 7) // 8, "big")
 
 
-def _from_base32(text: str) -> bytes:
-    return base64.b32decode(text + "=" * (-len(text) % 8))
-
-
-def _from_base64(text: str) -> bytes:
-    return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
-
-
-def _from_base64url(text: str) -> bytes:
-    # With `altchars`, Python 3.15 warns of a + or /. `decode` refuses them as not canonical.
-    return _from_base64(text.replace("-", "+").replace("_", "/"))
-
-
 _CODECS: dict[str, tuple[Callable[[bytes], str], Callable[[str], bytes]]] = {
     "f": (bytes.hex, bytes.fromhex),
-    "F": (lambda data: data.hex().upper(), bytes.fromhex),
     "b": (
         lambda data: base64.b32encode(data).decode().rstrip("=").lower(),
-        lambda text: _from_base32(text.upper()),
+        lambda text: base64.b32decode(text.upper() + "=" * (-len(text) % 8)),
     ),
-    "B": (lambda data: base64.b32encode(data).decode().rstrip("="), _from_base32),
     "k": (lambda data: _to_radix(data, _BASE36), lambda text: _from_radix(text, _BASE36)),
-    "K": (
-        lambda data: _to_radix(data, _BASE36).upper(),
-        lambda text: _from_radix(text.lower(), _BASE36),
-    ),
     "z": (encode_base58, decode_base58),
-    "m": (lambda data: base64.b64encode(data).decode().rstrip("="), _from_base64),
-    "u": (lambda data: base64.urlsafe_b64encode(data).decode().rstrip("="), _from_base64url),
-    "U": (lambda data: base64.urlsafe_b64encode(data).decode(), _from_base64url),
 }

@@ -11,8 +11,10 @@ import zipfile
 from collections.abc import Callable, Mapping
 
 from dpip.ipfs.blockstore import MemoryBlockstore
+from dpip.ipfs.cid import CID
+from dpip.ipfs.recipes import content
 from dpip.ipfs.recipes.exporter import rebuild
-from dpip.ipfs.recipes.importer import ImportResult, take_apart
+from dpip.ipfs.recipes.importer import take_apart
 from dpip.ipfs.recipes.parallel import threads
 
 Files = Mapping[str, bytes]
@@ -87,19 +89,24 @@ def sdist(
     return packed.getvalue()
 
 
-def import_into(store: MemoryBlockstore, archive: bytes) -> ImportResult:
+def import_into(store: MemoryBlockstore, archive: bytes) -> CID:
     """Import an archive into `store`."""
     return take_apart(memoryview(archive), lambda block: store.put([block]))
 
 
-def rebuilt(store: MemoryBlockstore, imported: ImportResult) -> bytes:
+def rebuilt(store: MemoryBlockstore, imported: CID) -> bytes:
     """Return the archive rebuilt from `store`."""
     out = io.BytesIO()
-    rebuild(store.get, imported.cid, out.write)
+    rebuild(store.get, imported, out.write)
     return out.getvalue()
 
 
-def round_trip(archive: bytes) -> tuple[MemoryBlockstore, ImportResult]:
+def compressed_members(store: MemoryBlockstore, recipe: CID) -> list[str]:
+    """Return the members of a recipe whose streams no encoder reproduces."""
+    return [path for path, _ in content.walk(store.get, recipe) if path.endswith("!deflate")]
+
+
+def round_trip(archive: bytes) -> tuple[MemoryBlockstore, CID]:
     """Import an archive and check that it is rebuilt byte for byte."""
     store = MemoryBlockstore()
     imported = import_into(store, archive)

@@ -142,8 +142,7 @@ def test_unknown_compression_methods_are_kept_as_they_are() -> None:
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w", zipfile.ZIP_LZMA) as archive:
         archive.writestr("a.txt", made.text(1))
-    _, imported = made.round_trip(out.getvalue())
-    assert imported.compressed_size > 0
+    assert made.compressed_members(*made.round_trip(out.getvalue()))
 
 
 @pytest.mark.parametrize("size", [b"77777777777", b"-0000000001", b"0x000000010", b"00000099999"])

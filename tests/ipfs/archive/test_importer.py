@@ -33,8 +33,7 @@ def tree(store: MemoryBlockstore, cid: CID) -> dict[str, bytes]:
 
 @pytest.mark.parametrize("level", range(1, 10))
 def test_wheels_of_every_level_are_rebuilt(level: int) -> None:
-    _, imported = made.round_trip(made.wheel(level=level))
-    assert imported.compressed_size == 0
+    assert not made.compressed_members(*made.round_trip(made.wheel(level=level)))
 
 
 @pytest.mark.process
@@ -48,7 +47,7 @@ def test_sdists_of_every_format_are_rebuilt(form: int, level: int) -> None:
 
 def test_members_are_an_ordinary_directory() -> None:
     store, imported = made.round_trip(made.wheel())
-    assert tree(store, imported.cid) == made.PACKAGE
+    assert tree(store, imported) == made.PACKAGE
 
 
 def test_wheel_and_sdist_share_contents() -> None:
@@ -76,22 +75,21 @@ def test_next_release_is_small_even_if_all_times_change() -> None:
 def test_gzip_members_are_decompressed() -> None:
     inner = gzip.compress(made.text(5), 6, mtime=77)
     store, imported = made.round_trip(made.wheel({"data/model.json.gz": inner}))
-    assert tree(store, imported.cid) == {"data/model.json.gz!gunzip": made.text(5)}
+    assert tree(store, imported) == {"data/model.json.gz!gunzip": made.text(5)}
 
 
 def test_gzip_file_with_several_members_stays_compressed() -> None:
     double = gzip.compress(b"one") + gzip.compress(b"two")
     odd = {"two.gz": double, "cut.gz": gzip.compress(made.text(1))[:-3], "not.gz": b"\x1f\x8b\x08"}
     store, imported = made.round_trip(made.wheel(odd))
-    assert tree(store, imported.cid) == odd
+    assert tree(store, imported) == odd
 
 
 def test_stream_of_unknown_encoder_is_stored_compressed() -> None:
     odd = _deflate_in_two_flushes(made.text(9))
     archive = _replace_stream(made.wheel({"a.txt": made.text(9)}), odd)
     store, imported = made.round_trip(archive)
-    assert imported.compressed_size == len(odd)
-    assert tree(store, imported.cid) == {"a.txt!deflate": odd}
+    assert tree(store, imported) == {"a.txt!deflate": odd}
 
 
 @pytest.mark.process
@@ -147,10 +145,10 @@ def test_rebuild_detects_a_changed_encoder(
     store, imported = made.round_trip(made.wheel(level=6))
     monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.Zlib(1))
     with pytest.raises(ContentMismatch):
-        rebuild(store.get, imported.cid, lambda piece: None)
+        rebuild(store.get, imported, lambda piece: None)
     monkeypatch.delitem(encoders.ALL, "zlib:6")
     with pytest.raises(Unavailable, match="zlib:6"):
-        rebuild(store.get, imported.cid, lambda piece: None)
+        rebuild(store.get, imported, lambda piece: None)
 
 
 @pytest.mark.process
@@ -162,20 +160,20 @@ def test_archives_written_by_zlib_ng_are_split(monkeypatch: pytest.MonkeyPatch) 
         archives = {"zlib-ng:9": made.sdist(package), "zlib-ng:6": made.wheel(package, level=6)}
     for encoder, archive in archives.items():
         store, imported = made.round_trip(archive)
-        assert encoder in read_about(store.get, imported.cid).encoders
-        assert imported.compressed_size == 0
+        assert encoder in read_about(store.get, imported).encoders
+        assert not made.compressed_members(store, imported)
 
 
 def test_recipe_has_size_and_hash() -> None:
     archive = made.sdist()
     store, imported = made.round_trip(archive)
-    about = read_about(store.get, imported.cid)
+    about = read_about(store.get, imported)
     assert (about.format, about.size, about.encoders) == ("tar.gz", len(archive), ("zlib:9",))
 
 
 def test_import_is_deterministic() -> None:
     archive = made.wheel({f"m{n}.py": made.text(n, 5000) for n in range(60)})
-    assert len({made.round_trip(archive)[1].cid for _ in range(3)}) == 1
+    assert len({made.round_trip(archive)[1] for _ in range(3)}) == 1
 
 
 def test_known_streams_are_not_compressed_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -135,7 +135,7 @@ def test_damaged_recipe_never_gives_wrong_data(data: st.DataObject) -> None:
     store.put([Block(CID(victim), bytes(spoilt))])
     out = io.BytesIO()
     try:
-        rebuild(store.get, imported.cid, out.write)
+        rebuild(store.get, imported, out.write)
     except IpfsError:
         return
     assert out.getvalue() == SMALL[kind]

@@ -48,7 +48,7 @@ def test_archive_is_rebuilt_or_rejected(kind: str) -> None:
     data = (HONEST | LYING)[kind](FILES)
     store, out = MemoryBlockstore(), io.BytesIO()
     try:
-        recipe = take_apart(memoryview(data), lambda block: store.put([block])).cid
+        recipe = take_apart(memoryview(data), lambda block: store.put([block]))
     except InvalidArchive:
         return
     rebuild(store.get, recipe, out.write)

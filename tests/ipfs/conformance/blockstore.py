@@ -39,9 +39,8 @@ class BlockstoreConformance:
         absent = CID.of(b"absent")
         assert not store.has(absent)
         for ask in (store.get, store.size):
-            with pytest.raises(NotFound) as caught:
+            with pytest.raises(NotFound):
                 ask(absent)
-            assert not caught.value.permanent
 
     def test_finds_by_multihash_under_any_codec_and_version(
         self, store: WritableBlockstore

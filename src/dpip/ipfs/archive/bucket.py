@@ -30,7 +30,6 @@ import hashlib
 import io
 import json
 import logging
-import os
 import secrets
 import time
 from contextlib import contextmanager, suppress
@@ -50,6 +49,7 @@ from dpip.base.system.files import write_atomically
 
 from ..errors import InvalidArgument
 from ..unixfs.importer import FileHasher
+from .range_reader import MIN_READ, RangeReader
 from .store import LocalArchives, RemoteStoreError, StoredArchive, check_names
 
 if TYPE_CHECKING:
@@ -69,8 +69,6 @@ READ_TIMEOUT = 5.0
 """Seconds of silence of the bucket at most. Installers wait for 15, and upstream needs time too."""
 UPLOAD_TIMEOUT = 60.0
 """The same while a part of an archive is sent."""
-MIN_READ, MAX_READ = 2**18, 2**23
-"""The smallest and the largest range that is requested, in bytes."""
 
 
 class _ListEntry(NamedTuple):
@@ -336,7 +334,7 @@ class BucketArchives:
 
     def _archive(self, sha256: str, entry: _ListEntry) -> StoredArchive:
         def opened() -> BinaryIO:
-            return io.BufferedReader(_ObjectReader(partial(self._read, sha256), entry.size))
+            return io.BufferedReader(RangeReader(partial(self._read, sha256), entry.size))
 
         return StoredArchive(sha256, entry.filename, entry.size, entry.modified, opened)
 
@@ -365,51 +363,6 @@ class BucketArchives:
                 raise FileNotFoundError(errno.ENOENT, f"{self._url}: not found") from None
             self._paused_until = time.monotonic() + PAUSE
             raise RemoteStoreError(errno.EIO, f"{self._url}: {_summary(error)}") from None
-
-
-class _ObjectReader(io.RawIOBase):
-    """A file made of range requests, which grow while it is read sequentially.
-
-    Reading a wheel's metadata takes a few small ranges, but sending the wheel takes all of it.
-    `_data` is the last range, and `_start` its position in the file.
-    """
-
-    def __init__(self, read: Callable[[int, int], bytes], size: int) -> None:
-        self._read = read
-        self._size = size
-        self._position = self._start = 0
-        self._data = memoryview(b"")
-
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        origins = (0, self._position, self._size)  # for SEEK_SET, SEEK_CUR and SEEK_END
-        position = offset + origins[whence]
-        if position < 0:
-            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
-        self._position = position
-        return position
-
-    def readinto(self, buffer: Any) -> int:
-        if self._position >= self._size:
-            return 0
-        offset = self._position - self._start
-        if not 0 <= offset < len(self._data):
-            # A reader that has used up the last range will probably go on, so it gets four times as
-            # much. After a jump, the ranges start small again.
-            is_sequential = offset == len(self._data)
-            ahead = 4 * len(self._data) if is_sequential else 0
-            stop = self._position + min(MAX_READ, max(MIN_READ, len(buffer), ahead))
-            self._data = memoryview(self._read(self._position, min(stop, self._size)))
-            self._start, offset = self._position, 0
-        piece = self._data[offset : offset + len(buffer)]
-        buffer[: len(piece)] = piece
-        self._position += len(piece)
-        return len(piece)
 
 
 def connect(url: str, timeout: float = READ_TIMEOUT) -> ObjectStore:

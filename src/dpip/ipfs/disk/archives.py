@@ -243,7 +243,7 @@ class Archives:
             publishing = threads().submit(published.publish, _FileBytes(source))
             try:
                 if split:
-                    recipe = take_apart(view(path), batch.add, search=search, proved=proved).cid
+                    recipe = take_apart(view(path), batch.add, search=search, proved=proved)
             except InvalidArchive:
                 # For example a zip64 file. It can still be served, but only as a complete file.
                 pass

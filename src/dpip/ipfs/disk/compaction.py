@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 DEAD = 0.25
 """Share of a pack that must be unused before it is rewritten."""
 STEP = 4 * 2**20
-PAUSE = 0.0
 SPARE = 2**20
 """Disk space that must stay free, in bytes."""
 
@@ -43,7 +42,7 @@ def compact(
     store: DiskBlockstore,
     *,
     dead: float = DEAD,
-    pause: float = PAUSE,
+    pause: float = 0.0,
     progress: Callable[[int, int], object] = lambda *_: None,
 ) -> CompactionResult:
     """Compact all packs with enough unused space. Sleeps `pause` seconds between steps.

@@ -31,14 +31,6 @@ if TYPE_CHECKING:
     from .content import Tree
 
 
-@dataclass(frozen=True, slots=True)
-class ImportResult:
-    """An imported recipe. `compressed_size` is the size of streams that no encoder reproduces."""
-
-    cid: CID
-    compressed_size: int
-
-
 @dataclass(slots=True)
 class _Stored:
     """A stored member, and how to reproduce its stream."""
@@ -57,8 +49,8 @@ def take_apart(
     *,
     search: Search | None = None,
     proved: MutableMapping[bytes, str] | None = None,
-) -> ImportResult:
-    """Store the contents of an archive in `sink` and return its recipe.
+) -> CID:
+    """Store the contents of an archive in `sink` and return the CID of its recipe.
 
     `sink` is called from several threads. `proved` caches encoders between imports. Raises
     InvalidArchive if the archive cannot be stored as a recipe: it is neither zip nor tar.gz, its
@@ -83,9 +75,8 @@ class _Import:
         self._tree: Tree = {}
         self._rows: list[bytes] = []
         self._times: list[bytes] = []
-        self._compressed_size = 0
 
-    def zip(self) -> ImportResult:
+    def zip(self) -> CID:
         layout = zips.read(self._data)
         files = [member for member in layout.members if not member.name.endswith("/")]
         stored = iter(in_order(self._zip_member, files))
@@ -104,7 +95,7 @@ class _Import:
         blank = zips.fill_end(layout.end, 0, 0, 0)
         return self._finish(recipe.ZIP, end=blank.hex())
 
-    def tar_gz(self) -> ImportResult:
+    def tar_gz(self) -> CID:
         outer = gzips.read(self._data, self._budget)
         if not self._search.is_promising(outer.content, outer.stream, "gzip"):
             raise InvalidArchive("no encoder reproduces the compressed stream of this archive")
@@ -234,10 +225,8 @@ class _Import:
             head, self._number(one.encoder), self._number(one.inner), bytes(header), flags
         )
         self._rows.append(plan.encode(row))
-        if one.suffix == recipe.COMPRESSED:
-            self._compressed_size += one.file.size
 
-    def _finish(self, kind: str, **rest: str | int) -> ImportResult:
+    def _finish(self, kind: str, **rest: str | int) -> CID:
         about = recipe.RecipeInfo(
             kind, len(self._data), hashlib.sha256(self._data).hexdigest(),
             tuple(self._encoders), **rest,  # type: ignore[arg-type]
@@ -250,8 +239,7 @@ class _Import:
         members = content.store_tree(self._tree, self._sink)
         links = [dagpb.Link(file.cid, name, file.tsize) for name, file in files.items()]
         links.append(dagpb.Link(members.cid, recipe.MEMBERS, members.tsize))
-        root = nodes.write(nodes.DIRECTORY, links, self._sink)
-        return ImportResult(root.cid, self._compressed_size)
+        return nodes.write(nodes.DIRECTORY, links, self._sink).cid
 
 
 def _check(data: memoryview, member: zips.ZipMember) -> None:

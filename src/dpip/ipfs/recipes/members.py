@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from ..archive import tars, zips
 from ..archive.inflate import Budget, DecompressedStream
+from ..archive.range_reader import RangeReader
 from ..errors import InvalidArchive, InvalidPath, NoLink
 from ..unixfs import files
 
@@ -85,8 +86,9 @@ def _split(path: str) -> tuple[str, ...]:
 
 
 def _members(store: Blockstore, archive: CID) -> Iterator[_Member]:
-    raw = _UnixfsReader(store, archive)
-    file, budget = io.BufferedReader(raw, PIECE), Budget.of_archive(raw.size)
+    size = files.size(store, archive)
+    raw = RangeReader(lambda start, stop: b"".join(files.read(store, archive, start, stop)), size)
+    file, budget = io.BufferedReader(raw), Budget.of_archive(size)
     is_zip = file.peek(4)[:4] in {zips.LOCAL_MAGIC, zips.END_MAGIC}
     members = _zip_members(file, budget) if is_zip else _tar_members(file, budget)
     return (member for member in members if member.path)
@@ -135,30 +137,3 @@ def _tar_members(file: BinaryIO, budget: Budget) -> Iterator[_Member]:
             yield _Member(_split(tars.head_name(head)), size, pieces)
         plain.skip(left + -size % tars.BLOCK)
     raise InvalidArchive(f"the archive has more than {zips.MAX_MEMBERS:,} files")
-
-
-class _UnixfsReader(io.RawIOBase):
-    """A UnixFS file as a seekable file object."""
-
-    def __init__(self, store: Blockstore, cid: CID) -> None:
-        self._store, self._cid, self._at = store, cid, 0
-        self.size = files.size(store, cid)
-
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        at = offset + (0, self._at, self.size)[whence]
-        if at < 0:
-            raise OSError("position before the start of the file")
-        self._at = at
-        return at
-
-    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
-        data = b"".join(files.read(self._store, self._cid, self._at, self._at + len(buffer)))
-        buffer[: len(data)] = data
-        self._at += len(data)
-        return len(data)

@@ -1,7 +1,7 @@
 """UnixFS nodes: files, directories and symlinks in DAG-PB (https://specs.ipfs.tech/unixfs/).
 
 The Data field of a DAG-PB node is a protobuf message: type 1, data 2, filesize 3, blocksizes 4 (one
-per link), hashType 5 and fanout 6 (HAMT), mode 7, mtime 8.
+per link), hashType 5 and fanout 6 (HAMT). Mode 7 and mtime 8 are ignored.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Kind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Data:
-    """UnixFS message of a node. Sizes are bytes; `mtime` is (seconds, nanoseconds)."""
+    """UnixFS message of a node. Sizes are bytes."""
 
     kind: Kind
     data: bytes | None = None
@@ -46,8 +46,6 @@ class Data:
     blocksizes: tuple[int, ...] = ()
     hash_type: int | None = None
     fanout: int | None = None
-    mode: int | None = None
-    mtime: tuple[int, int] | None = None
 
 
 DIRECTORY = b"\x08\x01"
@@ -55,7 +53,7 @@ DIRECTORY = b"\x08\x01"
 
 
 def encode(data: Data) -> bytes:
-    """Encode a message without mode and mtime."""
+    """Encode a message."""
     parts = [number(1, data.kind)]
     if data.data is not None:
         parts.append(blob(2, data.data))
@@ -96,16 +94,7 @@ def decode(message: bytes) -> Data:
         kind = Kind(numbers[1])
     except (KeyError, ValueError):
         raise InvalidBlock("UnixFS node has an unknown type") from None
-    return Data(
-        kind,
-        blobs.get(2),
-        numbers.get(3),
-        tuple(sizes),
-        numbers.get(5),
-        numbers.get(6),
-        numbers.get(7),
-        _mtime(blobs[8]) if 8 in blobs else None,
-    )
+    return Data(kind, blobs.get(2), numbers.get(3), tuple(sizes), numbers.get(5), numbers.get(6))
 
 
 def _packed(value: bytes) -> list[int]:
@@ -114,16 +103,6 @@ def _packed(value: bytes) -> list[int]:
         size, at = varint.decode_protobuf(value, at)
         sizes.append(size)
     return sizes
-
-
-def _mtime(message: bytes) -> tuple[int, int]:
-    seconds = nanoseconds = 0
-    for field, _, value in fields(message):
-        if field == 1 and isinstance(value, int):
-            seconds = value - (1 << 64) if value >> 63 else value
-        elif field == 2 and isinstance(value, int):
-            nanoseconds = value
-    return seconds, nanoseconds
 
 
 @dataclass(frozen=True, slots=True)
