@@ -5,7 +5,6 @@ from __future__ import annotations
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Iterator
 from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
@@ -17,24 +16,20 @@ from tests.simple.fixture_index import Archive, wheel
 from tests.timeouts import patient
 
 from dpip.base.errors import AlreadyRunning, UsageError
-from dpip.features.published import indexes, publish
-from dpip.features.published.indexes import (
-    Publication,
-    Subscription,
-    publish_changes,
-    renew_head,
-    state_path,
-)
-from dpip.features.published.publish import ProjectChange, project_changes
+from dpip.features.published import ipfs_content, own_index, publish
+from dpip.features.published.indexes import Subscription
+from dpip.features.published.own_index import Publication
+from dpip.features.published.publish import ProjectChange, project_change
+from dpip.home import Home
 from dpip.ipfs import ipns
 from dpip.ipfs.archive.store import LocalArchives
 from dpip.ipfs.disk.garbage import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.ipns.keys import PrivateKey
-from dpip.ipfs.ipns.record_stores import DiskRecords
 from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs.traverse import walk
+from dpip.settings import Settings
 from dpip.simple.model import File, Project
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
@@ -91,22 +86,17 @@ def _project(catalog: Catalog, archives: LocalArchives, made: Archive) -> Future
 
 def published(home: Path) -> Publication:
     """Publish the changes of a home."""
-    catalog = Catalog(home / "cache.db")
-    try:
-        with opened(home) as archives:
-            return publish_changes(
-                home=home, catalog=catalog, archives=archives,
-                records=DiskRecords(home / "ipns"), key=KEY, now=NOW, is_private=lambda _: False,
-                timeouts=IMPATIENT,
-            )  # fmt: skip
-    finally:
-        catalog.close()
+    return own_index.publish(Settings(home, timeouts=IMPATIENT), KEY, clock=lambda: NOW)
+
+
+def state_path(home: Path) -> Path:
+    return Home(home).published_index(KEY.name.encode("k"))
 
 
 def pending(home: Path) -> int:
     """Return how many processed projects are missing in the published root."""
     try:
-        with sqlite3.connect(f"file:{state_path(home, KEY)}?mode=ro", uri=True) as state:
+        with sqlite3.connect(f"file:{state_path(home)}?mode=ro", uri=True) as state:
             found: int = state.execute("SELECT count(*) FROM pending").fetchone()[0]
             return found
     except sqlite3.OperationalError:
@@ -173,16 +163,15 @@ def test_garbage_collection_keeps_an_unfinished_publication(
 ) -> None:
     fill(tmp_path, 25)
     monkeypatch.setattr(publish, "STEP", 10)
-    monkeypatch.setattr(indexes, "CHANGES_AT_ONCE", 5)
+    monkeypatch.setattr(own_index, "CHANGES_AT_ONCE", 5)
 
-    def dying(catalog: Catalog, *more: Any) -> Iterator[ProjectChange]:
-        yield from original(catalog, *more)
-        if catalog.last_change() and pending(tmp_path) == 20:
+    def dying(*given: Any) -> ProjectChange:
+        if pending(tmp_path) == 20:
             raise KeyboardInterrupt
+        return project_change(*given)
 
-    original = project_changes
     with monkeypatch.context() as patched:
-        patched.setattr(indexes, "project_changes", dying)
+        patched.setattr(own_index, "project_change", dying)
         with pytest.raises(KeyboardInterrupt):
             published(tmp_path)
     assert pending(tmp_path) == 20
@@ -190,7 +179,7 @@ def test_garbage_collection_keeps_an_unfinished_publication(
     assert names_of_pins(tmp_path) == {f"{name}, being published"}
     collected(tmp_path)
     done = published(tmp_path)
-    assert done.projects == 10, "only the last batch is read again"
+    assert done.projects == 5, "only what was not committed is read again"
     assert names_of_pins(tmp_path) == {name}
     collected(tmp_path)
     assert_whole(tmp_path, done, 25)
@@ -214,9 +203,11 @@ def test_killed_publication_is_resumed(tmp_path: Path) -> None:
 def test_concurrent_publications_are_refused(tmp_path: Path) -> None:
     fill(tmp_path, 1)
     done = published(tmp_path)
-    with FileLock(state_path(tmp_path, KEY).with_suffix(".lock")):
+    with FileLock(state_path(tmp_path).with_suffix(".lock")):
         with pytest.raises(AlreadyRunning):
             published(tmp_path)
-        with opened(tmp_path) as archives, pytest.raises(AlreadyRunning):
-            renew_head(tmp_path, archives.store, KEY, done.head.record, NOW, timeouts=IMPATIENT)
+        settings = Settings(tmp_path, timeouts=IMPATIENT)
+        ipfs_content.keys(settings).put("index", KEY)
+        with opened(tmp_path) as archives:
+            assert own_index.renew(settings, archives.store, NOW + ipns.DEFAULT_LIFETIME - 1) == []
     assert published(tmp_path).head.record.sequence == done.head.record.sequence + 1

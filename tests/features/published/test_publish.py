@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -169,11 +170,11 @@ def test_killed_publication_is_resumed(
             if start == 0 and name == "project-37":
                 raise KeyboardInterrupt
             read_up_to.append(name)
-            yield change(store, name, "2")
+            yield replace(change(store, name, "2"), cursor=str(len(read_up_to)))
 
     dying = Publisher(tmp_path / "state", store, PrivateKey.from_seed(bytes(32)), pin=kept.append)
     with pytest.raises(KeyboardInterrupt):
-        dying.publish(changes(0), NOW, cursor=lambda: str(len(read_up_to)))
+        dying.publish(changes(0), NOW)
     dying.close()
     assert len(kept) == 3
     assert publisher.head() == first

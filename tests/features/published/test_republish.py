@@ -9,9 +9,9 @@ import pytest
 from tests.node.nodes import node
 
 from dpip.features.published import ipfs_content
-from dpip.features.published.indexes import state_path
+from dpip.features.published.own_index import renew
 from dpip.features.published.publish import Publisher
-from dpip.features.published.republish import renew
+from dpip.home import Home
 from dpip.ipfs import ipns
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.errors import NotFound
@@ -32,6 +32,11 @@ SEQUENCE = NOW // 10**6 + 7
 def publish(settings: Settings, key: PrivateKey, now: int, lifetime: int = 48 * HOUR) -> None:
     record = ipns.create(key, VALUE, sequence=SEQUENCE, expires=now + lifetime, ttl=ipns.SECOND)
     ipfs_content.records(settings).put(key.name, record.raw, now)
+
+
+def state_path(home: Path, key: PrivateKey) -> Path:
+    Home(home).published_indexes.mkdir(parents=True, exist_ok=True)
+    return Home(home).published_index(key.name.encode("k"))
 
 
 def publish_index(settings: Settings, key: PrivateKey, store: MemoryBlockstore) -> str:

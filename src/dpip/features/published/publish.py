@@ -83,13 +83,15 @@ WHERE listed != (cid IS NOT NULL) ORDER BY pending.name
 class ProjectChange:
     """A project to publish; `project` None removes it from the index.
 
-    `state` identifies the published content, so that unchanged projects are skipped.
+    `state` identifies the published content, so that unchanged projects are skipped. `cursor` says
+    where to go on reading changes once this one is committed.
     """
 
     name: str
     state: str
     project: Project | None
     files: Mapping[str, PublishedFile]
+    cursor: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +121,7 @@ class Publisher:
         self._blocks = BufferedBlockstore(store)
         self._key = key
         self._pin = pin
+        self.changes_read = 0
         # If the state is lost, the index is published again from the catalog's first change.
         self._database, _ = open_database(state, FORMAT)
         self._database.create_function("slots", 1, _slots, deterministic=True)
@@ -164,22 +167,20 @@ class Publisher:
         changes: Iterable[ProjectChange],
         now: int,
         *,
-        cursor: Callable[[], str] | None = None,
         above: int = 0,
         only_changed: bool = False,
     ) -> PublishedHead:
         """Write the changes and sign a head, valid from `now` (nanoseconds since 1970).
 
-        Unchanged projects are skipped; without changes the head is only signed again. `cursor` is
-        called after each batch, and its result stored in the same transaction. `above` is the
-        highest known sequence: another home with the same key may have published. With
+        Unchanged projects are skipped; without changes the head is only signed again. `above` is
+        the highest known sequence: another home with the same key may have published. With
         `only_changed`, an unchanged head is kept until it is due for renewal.
         """
         self._blocks = BufferedBlockstore(self._store)
         steps = iter(changes)
         while True:
             with self._transaction():
-                if not self._step(steps, cursor):
+                if not self._step(steps):
                     return self._finish(now, above, only_changed=only_changed)
 
     def renew(self, now: int, above: int = 0) -> PublishedHead | None:
@@ -190,7 +191,7 @@ class Publisher:
         # Pending changes of a killed publication wait for the next one.
         return self._sign(head.root, now, max(head.record.sequence, above))
 
-    def _step(self, changes: Iterator[ProjectChange], cursor: Callable[[], str] | None) -> bool:
+    def _step(self, changes: Iterator[ProjectChange]) -> bool:
         """Process a batch of changes; return whether there may be more."""
         taken, part = 0, Directory(self._blocks)
         for change in islice(changes, STEP):
@@ -198,8 +199,8 @@ class Publisher:
             link = self._add_change(change)
             if link is not None:
                 part.set(change.name, link.cid, link.tsize)
-        if cursor is not None:
-            self._database.execute("UPDATE head SET cursor=?", (cursor(),))
+            self._database.execute("UPDATE head SET cursor=?", (change.cursor,))
+        self.changes_read += taken
         if taken < STEP:
             return False
         self._flush_and_pin(part.write().cid)
@@ -287,24 +288,21 @@ def _slots(name: str) -> bytes:
     return unixfs.hash_name(name).to_bytes(8, "big")
 
 
-def project_changes(
-    catalog: Catalog, archives: Archives, names: Iterable[str], is_private: Callable[[str], bool]
-) -> Iterator[ProjectChange]:
-    """Yield the current state of projects. Private, routed and empty ones are unpublished.
+def project_change(
+    catalog: Catalog, archives: Archives, name: str, is_private: Callable[[str], bool], cursor: str
+) -> ProjectChange:
+    """Return the current state of a project. A private, routed or empty one is unpublished.
 
     Archives are added to the block store first if necessary, to get their CID. Hashes that the
     index does not give are taken from the catalog. Archives whose hash `is_private` are left out,
     because a public page can list the hash of any file.
     """
-    for name in names:
-        record, page = catalog.page_record(name), catalog.page(name)
-        is_removed = (
-            record is None or record.absent or record.source != DEFAULT_SOURCE or page is None
-        )
-        project = None if is_removed else catalog.project(name)
-        files = {} if project is None else _published_files(project, catalog, archives, is_private)
-        state = _identity(page.etag if page else "", files)
-        yield ProjectChange(name, state, project if files else None, files)
+    record, page = catalog.page_record(name), catalog.page(name)
+    is_removed = record is None or record.absent or record.source != DEFAULT_SOURCE or page is None
+    project = None if is_removed else catalog.project(name)
+    files = {} if project is None else _published_files(project, catalog, archives, is_private)
+    state = _identity(page.etag if page else "", files)
+    return ProjectChange(name, state, project if files else None, files, cursor)
 
 
 def _published_files(

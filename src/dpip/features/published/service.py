@@ -17,7 +17,7 @@ from dpip.features.published.indexes import ipns_names
 from dpip.features.published.keep_tasks import KEEP_INTERVAL, KeeperTasks
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.layer import FollowedLayer
-from dpip.features.published.republish import RENEWAL_INTERVAL, renew
+from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
 from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
