@@ -1,12 +1,14 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import pytest
 from tests.cache.fakes import FakeIndex
 
 from dpip.cache.files.fetchers import FilesByScheme
-from dpip.features.published.subscribed import NoHead, OrderedIndexes
+from dpip.features.published.merged import ClosedPages, PublisherTimeout
+from dpip.features.published.subscribed import NoHead
 from dpip.simple.client.index_client import Fetched
 from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
@@ -29,8 +31,12 @@ def has(name: str, filename: str) -> FakeIndex:
     return index
 
 
+def ordered(closed: Any, upstream: FakeIndex) -> ClosedPages:
+    return ClosedPages(closed, upstream, PublisherTimeout(60))
+
+
 def first_file(*sources: FakeIndex, name: str = "thing") -> str:
-    page = asyncio.run(OrderedIndexes(sources).fetch(name)).project
+    page = asyncio.run(ordered(*sources).fetch(name)).project
     assert page is not None
     return page.files[0].filename
 
@@ -58,10 +64,10 @@ def test_index_without_head_is_not_skipped() -> None:
 def test_page_from_a_peer_does_not_replace_that_of_a_closed_index() -> None:
     upstream = has("thing", "thing-9.tar.gz")
     page = asyncio.run(upstream.fetch("thing"))
-    assert asyncio.run(OrderedIndexes([FakeIndex(), upstream]).filter_page("thing", page)) == page
+    assert asyncio.run(ordered(FakeIndex(), upstream).filter_page("thing", page)) == page
     for closed in (has("thing", "thing-1.tar.gz"), Failing(NoHead("no head yet"))):
         with pytest.raises(UpstreamUnavailable):
-            asyncio.run(OrderedIndexes([closed, upstream]).filter_page("thing", page))
+            asyncio.run(ordered(closed, upstream).filter_page("thing", page))
 
 
 def test_files_are_read_by_the_scheme_of_their_url() -> None:

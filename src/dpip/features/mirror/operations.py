@@ -56,7 +56,7 @@ class NodeSync:
         traffic = self._traffic
         if self._followed.is_active:
             # Otherwise the mirror would lag behind them until the node next looks for heads.
-            await self._followed.following.refresh()
+            await self._followed.refresh()
         configured = await asyncio.to_thread(mirror.read, self._settings.home)
         work = self._build(configured, SyncLimits(workers, max_wait, recheck))
         files, saved = traffic.total["peer_files"], traffic.saved_by_deltas

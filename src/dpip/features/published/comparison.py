@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.configured import ConfiguredIndex
-from dpip.features.published import ipfs_content, refresh_heads
-from dpip.features.published.followed import open_followed_indexes
+from dpip.features.published import reading, refresh_heads
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.subscribed import PublishedIndex
+from dpip.features.published.subscribed import CACHE, PublishedIndex
+from dpip.ipfs import CachedBlockstore
 from dpip.ipfs.disk import FileFinding
+from dpip.ipfs.remote import in_thread
 from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -133,15 +135,13 @@ async def _open_newest(
             one for one in map(Subscription.parse, settings.followed_indexes) if one.is_same(wanted)
         ]
         wanted = replace(wanted, gateways=followed[0].gateways if followed else ())
-    blocks = stack.enter_context(ipfs_content.opened(settings))
-    settings = settings._replace(followed_indexes=(str(refresh_heads.with_key(settings, wanted)),))
-    following = open_followed_indexes(settings, blocks)
-    stack.push_async_callback(following.aclose)
-    await following.refresh()
-    root = following.indexes[0].root()
-    index = PublishedIndex(
-        wanted.label, following.blocks, lambda: f"/ipfs/{root}", settings.timeouts
-    )
+    wanted = refresh_heads.with_key(settings, wanted)
+    settings = settings._replace(followed_indexes=(str(wanted),))
+    failures = await asyncio.wrap_future(in_thread(partial(refresh_heads.refresh, settings)))
+    path = wanted.path(settings.home)
+    blocks = CachedBlockstore(stack.enter_context(reading.opened(settings, wanted.label)), CACHE)
+    index = PublishedIndex(wanted.label, blocks, lambda: path, settings.timeouts)
+    await index.note_search(failures.get(wanted.label))
     stack.push_async_callback(index.aclose)
     return index
 

@@ -10,7 +10,6 @@ from concurrent.futures import Future, wait
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.features.published.indexes import Subscription
 from dpip.features.published.reading import keep_whole
 from dpip.features.published.subscribed import NoHead
 from dpip.ipfs.errors import IpfsError
@@ -20,12 +19,11 @@ from dpip.simple.repository import UpstreamInvalid
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.features.published.followed import FollowedIndexes
     from dpip.features.published.keep import Keeper
+    from dpip.features.published.layer import FollowedLayer
     from dpip.ipfs import CID
     from dpip.store.catalog.file_records import FileRecord
 
-    Current = Callable[[], FollowedIndexes]
     Stop = Callable[[], bool]
 
 log = logging.getLogger(__name__)
@@ -44,7 +42,8 @@ class KeeperTasks:
     `Keeper` blocks.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, followed: FollowedLayer) -> None:
+        self._followed = followed
         self._downloaded: set[str] = set()
         """The projects with new archives since the last `keep_used`."""
         self._done: dict[Keeper, tuple[CID, float]] = {}
@@ -59,37 +58,30 @@ class KeeperTasks:
         if self._done:
             self._downloaded.add(record.project)
 
-    async def keep_used(self, current: Current) -> None:
+    async def keep_used(self) -> None:
         """Keep the projects that are in use. Failures are logged, and tried again later."""
         names, self._downloaded = self._downloaded, set()
-        await self._for_each(current, partial(self._keep_used, names=names), whole=False)
+        await self._for_each(partial(self._keep_used, names=names), whole=False)
 
-    async def keep_whole(self, current: Current) -> None:
+    async def keep_whole(self) -> None:
         """Keep the indexes that are to be stored whole. Raises DpipError."""
-        await self._for_each(current, keep_whole, whole=True)
+        await self._for_each(keep_whole, whole=True)
 
     def close(self) -> None:
         """Stop, and wait for the current steps unless a silent gateway holds them up."""
         self._is_closed = True
         wait(self._working.values(), STOP_TIMEOUT)
 
-    async def _for_each(
-        self, current: Current, keep: Callable[[Keeper, CID, Stop], None], *, whole: bool
-    ) -> None:
-        following = current()
+    async def _for_each(self, keep: Callable[[Keeper, CID, Stop], None], *, whole: bool) -> None:
+        indexes = self._followed.indexes
 
         def stop() -> bool:
             # `dpip index use` and `remove` replace the followed indexes while the node runs.
-            return self._is_closed or current() is not following
+            return self._is_closed or self._followed.indexes is not indexes
 
         def work() -> None:
-            for text, index in zip(
-                following.settings.followed_indexes, following.indexes, strict=True
-            ):
-                if not index.keeper or stop():
-                    continue
-                if whole and not Subscription.parse(text).keep:
-                    # It is followed without `--keep`.
+            for index in indexes:
+                if stop() or (whole and not index.subscription.keep):
                     continue
                 # An index without a valid head has no root yet. A later round will find one.
                 with contextlib.suppress(NoHead, UpstreamInvalid):

@@ -2,18 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+from functools import partial
 from itertools import filterfalse
 from typing import TYPE_CHECKING
 
-from dpip.features.published.followed import open_followed_indexes
+from dpip.cache.files.fetchers import FilesByScheme
+from dpip.features.peers.peer_blocks import PeerBlockstore
+from dpip.features.published.followed import FollowedIndex
+from dpip.features.published.indexes import Subscription, ipns_names
+from dpip.features.published.keep import Keeper
+from dpip.features.published.refresh_heads import refresh
+from dpip.features.published.remotes import open_remotes
 from dpip.features.published.stand_ins import stand_in_files, stand_in_names
+from dpip.features.published.subscribed import CACHE, SCHEME
+from dpip.ipfs import CachedBlockstore, FailoverBlockstore
+from dpip.ipfs.remote import GatewayBlockstore, in_thread
 from dpip.node.index import UpstreamLayer
 from dpip.node.monitoring.refusals import Explainer, Refusal
+from dpip.simple.repository import ProjectNotFound
+from dpip.store.content_store import splits_archives
 
 if TYPE_CHECKING:
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.peers.discovery.koi import PeerGraph
-    from dpip.features.published.followed import FollowedIndexes
+    from dpip.ipfs import Blockstore
     from dpip.ipfs.unixfs import Extent
     from dpip.node.core import NodeCore
     from dpip.node.index import StandInFiles
@@ -22,42 +36,79 @@ if TYPE_CHECKING:
 
 
 class FollowedLayer(UpstreamLayer, Explainer):
-    """Follows the setting `followed_indexes`. Blocks may also come from the peers in `graph`.
+    """Follows the setting `followed_indexes`; `indexes` has them in order of priority.
 
-    Raises UsageError for an invalid index.
+    Missing blocks come from the gateways of the indexes, then from the peers in `graph`, then from
+    the IPFS daemon. Raises UsageError for an invalid index.
     """
 
     def __init__(self, core: NodeCore, graph: PeerGraph) -> None:
         self._core = core
-        self._graph = graph
-        self._blocks = core.index.private_files.blocks_for_indexes(core.stored.contents)
-        self.following = self._open(core.settings)
-        self._closed_since = self.following.closed_since()
-        self._followed_before: list[FollowedIndexes] = []
-        """They stay open, because downloads may still use them."""
+        self._local = core.index.private_files.blocks_for_indexes(core.stored.contents)
+        self._peers = PeerBlockstore(
+            lambda: graph.peers_for_heads(ipns_names(self.settings.followed_indexes)),
+            graph.dial,
+            timeout=core.settings.timeouts.peer_block,
+        )
+        self._closing = contextlib.AsyncExitStack()
+        """Also has the indexes that were followed before, because downloads may still use them."""
+        self.settings, self.indexes = core.settings, self._open(core.settings)
 
-    def _open(self, settings: Settings) -> FollowedIndexes:
-        graph = self._graph
-        return open_followed_indexes(settings, self._blocks, graph.peers_for_heads, dial=graph.dial)
+    def _open(self, settings: Settings) -> tuple[FollowedIndex, ...]:
+        subscriptions = [Subscription.parse(text) for text in settings.followed_indexes]
+        source: Blockstore = self._local
+        network = None
+        if subscriptions and not settings.offline:
+            gateways = [url for one in subscriptions for url in one.urls]
+            network = GatewayBlockstore(open_remotes(settings, gateways, self._peers))
+            self._closing.push_async_callback(asyncio.to_thread, network.close)
+            source = CachedBlockstore(FailoverBlockstore([self._local, network]), CACHE)
+        indexes, add_archives = [], not splits_archives(settings)
+        for one in subscriptions:
+            keeper = Keeper(one.label, self._local, source, network, add_archives=add_archives)
+            indexes.append(FollowedIndex(one, settings, source, keeper))
+            self._closing.push_async_callback(indexes[-1].aclose)
+        return tuple(indexes)
 
     def follow(self, settings: Settings) -> None:
         """Apply a changed setting. Raises UsageError for an invalid one."""
-        following = self._open(settings)
-        self._followed_before.append(self.following)
-        self.following, self._closed_since = following, following.closed_since()
+        self.settings, self.indexes = settings, self._open(settings)
         self._core.pages.apply_layers()
         self._core.pages.upstream.expire_all()
-        following.start_search()
+        self.start_search()
 
     async def aclose(self) -> None:
-        """Close all connections."""
-        for following in (*self._followed_before, self.following):
-            await following.aclose()
+        """Cancel open requests and close all connections."""
+        await self._closing.aclose()
+
+    def start_search(self) -> None:
+        """Search for heads in the background; pages of an index without one wait for that."""
+        if self.indexes and not self.settings.offline:
+            search = asyncio.create_task(self.refresh())
+            for index in self.indexes:
+                index.first_search = search
+
+    async def refresh(self) -> None:
+        """Search for new heads once."""
+        # `follow` may replace the indexes meanwhile.
+        indexes, peers = self.indexes, None if self.settings.offline else self._peers
+        failures = await asyncio.wrap_future(in_thread(partial(refresh, self.settings, peers)))
+        for index in indexes:
+            await index.note_search(failures.get(index.label))
+
+    async def expire_changed(self) -> None:
+        """Expire the pages that new heads have changed since the last call."""
+        for index in self.indexes:
+            await index.expire_changed(self._core.pages.upstream)
+
+    def problem(self) -> str:
+        """Return why pages of followed indexes are missing; empty if none are. Blocks."""
+        return "; ".join(filter(None, (index.problem() for index in self.indexes)))
 
     @property
     def is_active(self) -> bool:
         """Whether any index is followed."""
-        return bool(self.following.indexes)
+        return bool(self.indexes)
 
     @property
     def has_own_pages(self) -> bool:
@@ -67,52 +118,74 @@ class FollowedLayer(UpstreamLayer, Explainer):
     @property
     def has_snapshots(self) -> bool:
         """Whether any index is followed by its CID, like a snapshot or a mirror from a file."""
-        return self.following.has_snapshots
+        return any(index.subscription.root for index in self.indexes)
 
     @property
     def closed_since(self) -> float:
         """Since when all closed indexes have been followed; 0 without any."""
-        return self._closed_since
+        return max((index.closed_since for index in self.indexes), default=0.0)
 
     def with_pages(self, pages: PageFetcher) -> PageFetcher:
         """Return pages with those of the followed indexes in front of them."""
-        return self.following.with_pages(pages, self._core.stored.catalog)
+        for index in reversed(self.indexes):
+            pages = index.with_pages(pages, self._core.stored.catalog)
+        return pages
 
     def with_files(self, files: FileFetcher) -> FileFetcher:
         """Return files with those of the followed indexes in front of them."""
-        return self.following.with_files(files)
+        if self.indexes:
+            # All indexes read from the same sources, so any of them can open such a URL.
+            files = FilesByScheme(files, SCHEME, self.indexes[0])
+        for index in reversed(self.indexes):
+            files = index.with_files(files)
+        return files
 
     async def has_closed(self, name: str) -> bool:
         """Return whether a closed index has a project. Raises UpstreamUnavailable."""
-        return await self.following.has_closed(name)
+        for index in self.indexes:
+            if index.subscription.only:
+                with contextlib.suppress(ProjectNotFound):
+                    await index.fetch(name)
+                    return True
+        return False
 
     async def stand_in_names(self) -> set[str]:
         """Return the projects that snapshots have."""
-        return await stand_in_names(self.following.indexes, self._core.pages)
+        return await stand_in_names(self.indexes, self._core.pages)
 
     async def stand_in_files(self, name: str) -> StandInFiles:
         """Return the files that snapshots have of a project."""
         if not self.is_active:
             return frozenset()
         source = self._core.index.routes().source_of(name)
-        return await stand_in_files(self.following.indexes, source, self._core.pages, name)
+        return await stand_in_files(self.indexes, source, self._core.pages, name)
 
     async def stored_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that the publishers have of the project of a file."""
         found: set[str] = set()
-        for publisher in self.following.publishers:
-            found |= await publisher.available(record.project, self._core.stored.catalog)
+        for index in self.indexes:
+            if index.merged_files is not None:
+                found |= await index.merged_files.available(
+                    record.project, self._core.stored.catalog
+                )
         return found
 
     async def leaves(self, url: str) -> list[Extent]:
-        """Return the leaves of the CID of the file at a URL; none if the CID is unknown."""
-        return await self.following.leaves(url)
+        """Return the leaves of the CID of the file at a URL; none unless an index lists it."""
+        for index in self.indexes:
+            if url.startswith(SCHEME):
+                return await index.leaves(url)
+            files = index.merged_files
+            if files and (copy := await asyncio.to_thread(files.published_url, url)):
+                return await index.leaves(copy)
+        return []
 
     def left_out(self, names: list[str]) -> Refusal | None:
         """Return a file for which a followed index and upstream have different hashes."""
         # A private name no longer comes from a followed index, whatever was saved of it.
         for name in filterfalse(self._core.index.is_private, names):
-            for filename, reason in self.following.refused(name).items():
-                hint = "one of the two has a wrong file; see `dpip index list`"
-                return Refusal(name, "hash-conflict", f"{filename} is refused: {reason}", hint)
+            for index in self.indexes:
+                for filename, reason in index.refused(name).items():
+                    hint = "one of the two has a wrong file; see `dpip index list`"
+                    return Refusal(name, "hash-conflict", f"{filename} is refused: {reason}", hint)
         return None

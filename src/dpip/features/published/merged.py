@@ -183,18 +183,29 @@ class PublisherTimeout:
 
 
 class ClosedPages:
-    """A closed index as a PageFetcher that notices an outage, although its pages are kept here.
+    """A PageFetcher: a project comes from the closed `index` if that has it, else from `upstream`.
 
-    During an outage the node lists only the files that it has, so that installers choose those.
+    The order expresses trust. An unavailable index is not skipped, because an outage must not
+    change the source of a project. That includes an index without a known head: any name may be
+    one of its projects.
+
+    It notices an outage although the pages are kept here. The node then lists only the files that
+    it has, so that installers choose those.
     """
 
-    def __init__(self, index: PublishedIndex, timeout: PublisherTimeout) -> None:
+    def __init__(
+        self, index: PublishedIndex, upstream: PageFetcher, timeout: PublisherTimeout
+    ) -> None:
         self._index = index
+        self._upstream = upstream
         self._timeout = timeout
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page. Raises UpstreamUnavailable for a known one whose files are cut off."""
-        fetched = await self._index.fetch(name, known)
+        try:
+            fetched = await self._index.fetch(name, known)
+        except ProjectNotFound:
+            return await self._upstream.fetch(name, known)
         # An unchanged page may have come from the blocks that are kept here, and says nothing about
         # the publisher. A file that is not stored has to come from there.
         if fetched.project is None and (missing := await self._index.missing_file(name)):
@@ -202,9 +213,29 @@ class ClosedPages:
                 await self._index.check_reachable(missing)
         return fetched
 
-    def projects(self) -> AsyncIterator[ProjectEntry]:
-        """Stream the names of the index."""
-        return self._index.projects()
+    async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
+        """Return a peer's copy of upstream's page, filtered as upstream's own are.
+
+        Raises UpstreamUnavailable if the project may belong to the index.
+        """
+        with contextlib.suppress(ProjectNotFound):
+            with contextlib.suppress(UpstreamInvalid):
+                await self._index.fetch(name)
+            raise UpstreamUnavailable(f"{name!r} comes from a closed index")
+        upstream = self._upstream
+        return await upstream.filter_page(name, fetched) if is_filtering(upstream) else fetched
+
+    def is_current(self, etag: str | None) -> bool:
+        """Return whether a page was filtered by upstream's current rules."""
+        return not is_filtering(self._upstream) or self._upstream.is_current(etag)
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the names of both sides; a name may appear twice."""
+        with contextlib.suppress(NoHead):
+            async for entry in self._index.projects():
+                yield entry
+        async for entry in self._upstream.projects():
+            yield entry
 
 
 class MergedPages:

@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 from dpip.features.peers.news.index_heads import IndexHeads
 from dpip.features.published import ipfs_content
 from dpip.features.published.content_routing import own_provider
-from dpip.features.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.features.published.indexes import ipns_names
 from dpip.features.published.keep_tasks import KEEP_INTERVAL, KeeperTasks
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
@@ -39,6 +38,10 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
+REFRESH_INTERVAL = 60.0
+"""Seconds between searches for new heads."""
+HEAD_INTERVAL = 0.25
+"""Seconds between checks for heads that a refresh or a peer has stored."""
 FOLLOWED_HINT = "Run `dpip index refresh --wait`, or name another gateway with `dpip index use`."
 
 
@@ -51,10 +54,10 @@ class PublishedService(Service):
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
         self.followed = FollowedLayer(core, graph)
-        self._keeping = KeeperTasks()
+        self._keeping = KeeperTasks(self.followed)
         self.heads = IndexHeads(
             ipfs_content.records(settings),
-            lambda: head_names(self.followed.following.settings),
+            lambda: head_names(self.followed.settings),
             time.time_ns,
         )
         """The heads that this node tells its peers about, and takes from them."""
@@ -77,18 +80,16 @@ class PublishedService(Service):
         supervisor = self._core.supervisor
         supervisor.start("IPNS renewal", self._renew_records, every=RENEWAL_INTERVAL)
         supervisor.start("changes of followed indexes", self._apply_changes, every=RELOAD_INTERVAL)
-        self.followed.following.start_search()
+        self.followed.start_search()
         self._core.downloader.after_storing(self._keeping.note_download)
-        supervisor.include(
-            lambda: {"followed indexes": self.followed.following.problem()}, FOLLOWED_HINT
-        )
+        supervisor.include(lambda: {"followed indexes": self.followed.problem()}, FOLLOWED_HINT)
         self._watch_followed_indexes()
         if (kubo := self.kubo) is not None:
             sync = partial(asyncio.to_thread, kubo.sync, if_due=True)
             supervisor.start("IPFS daemon", sync, every=SYNC_INTERVAL)
 
             def follow() -> None:
-                kubo.follow(self.followed.following.settings)
+                kubo.follow(self.followed.settings)
 
             # The daemon may search the network for long, which must not delay the node's end.
             supervisor.start(
@@ -113,19 +114,17 @@ class PublishedService(Service):
         start, followed = self._core.supervisor.start, self.followed
         if not followed.is_active or "index heads" in self._core.supervisor.tasks:
             return
-        pages = self._core.pages.upstream
-        start("changes of indexes", lambda: followed.following.compare(pages), every=HEAD_INTERVAL)
+        start("changes of indexes", followed.expire_changed, every=HEAD_INTERVAL)
         start("index heads", self._refresh_heads, every=REFRESH_INTERVAL)
         for name, keep, every in (
             ("used projects of indexes", self._keeping.keep_used, KEEP_INTERVAL),
             ("whole indexes", self._keeping.keep_whole, RELOAD_INTERVAL),
         ):
-            work = partial(keep, lambda: followed.following)
-            start(name, work, every=every, longest_pause=REFRESH_INTERVAL)
+            start(name, keep, every=every, longest_pause=REFRESH_INTERVAL)
 
     async def _refresh_heads(self) -> None:
         if not self._core.settings.offline:
-            await self.followed.following.refresh()
+            await self.followed.refresh()
 
     async def _renew_records(self) -> None:
         await asyncio.to_thread(

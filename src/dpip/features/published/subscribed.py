@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -18,7 +19,7 @@ from urllib.parse import quote, unquote
 
 from msgspec import structs
 
-from dpip.cache.protocols import is_filtering
+from dpip.base.errors import DpipError
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.ipfs import RAW, unixfs
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
@@ -35,16 +36,15 @@ from dpip.simple.repository import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 
-    from dpip.base.errors import DpipError
     from dpip.base.timeouts import Timeouts
-    from dpip.cache.protocols import PageFetcher
     from dpip.features.published.keep import Keeper
     from dpip.ipfs import CID, Blockstore
     from dpip.simple.model import File, ProjectEntry
 
 
+log = logging.getLogger(__name__)
 T = TypeVar("T")
 READ_AHEAD = 8
 """Blocks of a file that are fetched in parallel."""
@@ -53,6 +53,8 @@ MAX_PROJECTS = 5_000_000
 MAX_LEAF_SIZE = 2**21
 MAX_LEAVES = 2**16
 SCHEME = "ipfs://"
+CACHE = 16 * 2**20
+"""Bytes of remote directory and page blocks that are cached in memory."""
 
 
 class NoHead(UpstreamUnavailable):
@@ -103,6 +105,15 @@ class PublishedIndex:
     async def aclose(self) -> None:
         """Cancel running requests."""
         self._threads.shutdown(wait=False, cancel_futures=True)
+
+    async def note_search(self, failure: DpipError | None) -> None:
+        """Take the result of a search for its head, and try an unreadable page again."""
+        self.search_failure = failure
+        if failure is not None:
+            log.warning("%s", failure, extra={"cause": f"head of {self.label}"})
+        if self.unreadable is not None:
+            with contextlib.suppress(DpipError):
+                await self.fetch(self.unreadable[0])
 
     def root(self) -> CID:
         """Return the current root directory. Raises NoHead and UpstreamInvalid."""
@@ -190,8 +201,7 @@ class PublishedIndex:
         self, url: str, *, offset: int = 0, known: Validators | None = None
     ) -> AsyncIterator[FileStream]:
         """Open a file of the index at `offset`."""
-        cid = await self._run(lambda: self._resolve(url))
-        size = await self._run(lambda: unixfs.size(self._store, cid))
+        cid, size = await self._locate(url)
         validators = Validators(etag=f'"{cid}"')
         start = offset if known is None or known.etag in {None, validators.etag} else 0
         chunks = self._chunks(cid, start)
@@ -202,22 +212,20 @@ class PublishedIndex:
 
     async def read(self, url: str, limit: int) -> bytes:
         """Return a small file. Raises UpstreamInvalid if it is larger than `limit`."""
-        cid = await self._run(lambda: self._resolve(url))
-        if await self._run(lambda: unixfs.size(self._store, cid)) > limit:
+        cid, size = await self._locate(url)
+        if size > limit:
             raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
         store = self.keeper.blocks if self.keeper and url.endswith(".metadata") else self._store
         return await self._run(lambda: b"".join(unixfs.read(store, cid)))
 
     async def read_tail(self, url: str, length: int) -> Range:
         """Return the last bytes of a file."""
-        cid = await self._run(lambda: self._resolve(url))
-        size = await self._run(lambda: unixfs.size(self._store, cid))
+        cid, size = await self._locate(url)
         return await self._range(cid, max(0, size - length), size, size)
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return a range of a file."""
-        cid = await self._run(lambda: self._resolve(url))
-        size = await self._run(lambda: unixfs.size(self._store, cid))
+        cid, size = await self._locate(url)
         return await self._range(cid, offset, min(size, offset + length), size)
 
     async def leaves(self, url: str) -> list[unixfs.Extent]:
@@ -232,6 +240,11 @@ class PublishedIndex:
             return found
 
         return await self._run(read)
+
+    async def _locate(self, url: str) -> tuple[CID, int]:
+        """Return the CID and the size of a file."""
+        cid = await self._run(lambda: self._resolve(url))
+        return cid, await self._run(lambda: unixfs.size(self._store, cid))
 
     async def _range(self, cid: CID, start: int, stop: int, size: int) -> Range:
         data = await self._run(lambda: b"".join(unixfs.read(self._store, cid, start, stop)))
@@ -305,52 +318,3 @@ def _map_errors(missing: type[DpipError] = FileNotFound) -> Iterator[None]:
         raise IndexUnavailable(f"a followed index is unavailable: {error}", retry_after=0) from None
     except IpfsError as error:
         raise UpstreamInvalid(f"the published index is malformed: {error}") from None
-
-
-class OrderedIndexes:
-    """Several indexes as one PageFetcher: a project comes from the first index that has it.
-
-    The order expresses trust. An unavailable index is not skipped, because an outage must not
-    change the source of a project. That includes an index without a known head: any name may be
-    one of its projects.
-    """
-
-    def __init__(self, sources: Sequence[PageFetcher]) -> None:
-        self._sources = tuple(sources)
-
-    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
-        """Return the page of the first index that has the project."""
-        missing: ProjectNotFound | None = None
-        for source in self._sources:
-            try:
-                return await source.fetch(name, known)
-            except ProjectNotFound as error:
-                missing = error
-        raise missing or ProjectNotFound(f"there is no project {name!r}")
-
-    async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
-        """Return a peer's copy of upstream's page, filtered by the rules of the last index.
-
-        Raises UpstreamUnavailable if the project may belong to an earlier index.
-        """
-        *closed, last = self._sources
-        for source in closed:
-            with contextlib.suppress(ProjectNotFound):
-                with contextlib.suppress(UpstreamInvalid):
-                    await source.fetch(name)
-                raise UpstreamUnavailable(f"{name!r} comes from a closed index")
-        return await last.filter_page(name, fetched) if is_filtering(last) else fetched
-
-    def is_current(self, etag: str | None) -> bool:
-        """Return whether a page was filtered by upstream's current rules."""
-        last = self._sources[-1]
-        return last.is_current(etag) if is_filtering(last) else True
-
-    async def projects(self) -> AsyncIterator[ProjectEntry]:
-        """Stream the names of all indexes; a name may appear several times."""
-        for source in self._sources:
-            try:
-                async for entry in source.projects():
-                    yield entry
-            except NoHead:
-                continue
