@@ -22,7 +22,7 @@ Send it elsewhere as a CAR file. The reader checks each block against its CID:
     >>> received.has(cid)
     True
 
-This module has CIDs, blocks, and wrappers that add a feature to any block store. The rest of the
+This module has CIDs, blocks, and wrappers that add a feature to a block store. The rest of the
 interface is in eleven modules. All others are private, which an import contract enforces.
 
     errors        the exceptions, all derived from `IpfsError`

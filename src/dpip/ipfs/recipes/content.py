@@ -15,7 +15,7 @@ from ..codecs.dagpb import Link
 from ..errors import InvalidArchive, InvalidBlock
 from ..unixfs import hamt, nodes
 from ..unixfs.directory import write_directory
-from ..unixfs.importer import cut_file
+from ..unixfs.importer import file_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -38,16 +38,16 @@ def store(content: memoryview, sink: Sink, average: int = AVERAGE) -> UnixfsFile
     import pyfastcdc  # noqa: PLC0415 - slow, rarely needed
 
     if len(content) <= average // 4:
-        return cut_file(content, (slice(0, len(content)),), sink)
+        return file_of([content], sink)
     cutter = pyfastcdc.FastCDC(average, min_size=average // 4, max_size=average * 4)
-    cuts = (slice(one.offset, one.offset + one.length) for one in cutter.cut_buf(content))
-    return cut_file(content, cuts, sink)
+    chunks = (content[one.offset : one.offset + one.length] for one in cutter.cut_buf(content))
+    return file_of(chunks, sink)
 
 
 def store_fixed(content: memoryview, sink: Sink) -> UnixfsFile:
     """Store data as a file with chunks of 1 MiB."""
     starts = range(0, len(content), FIXED) or (0,)
-    return cut_file(content, (slice(at, min(at + FIXED, len(content))) for at in starts), sink)
+    return file_of((content[at : at + FIXED] for at in starts), sink)
 
 
 def add_to_tree(tree: Tree, path: str, file: UnixfsFile) -> None:

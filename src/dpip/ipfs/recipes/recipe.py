@@ -18,7 +18,7 @@ import msgspec
 
 from ..archive import tars, zips
 from ..errors import InvalidArchive
-from ..unixfs.importer import cut_file
+from ..unixfs.importer import file_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -91,9 +91,9 @@ class Published:
 
 def publish(data: zips.Sliceable) -> Published:
     """Return the two UnixFS files for an archive. Nothing is stored."""
-    profile = cut_file(data, _spread((0, len(data))))
+    profile = file_of(_leaves(data, (0, len(data))))
     edges = _edges(data)
-    return Published(cut_file(data, _spread(edges)) if len(edges) > 2 else profile, profile)
+    return Published(file_of(_leaves(data, edges)) if len(edges) > 2 else profile, profile)
 
 
 def _edges(data: zips.Sliceable) -> tuple[int, ...]:
@@ -111,9 +111,9 @@ def _edges(data: zips.Sliceable) -> tuple[int, ...]:
     return tuple(sorted(edges))
 
 
-def _spread(edges: tuple[int, ...]) -> Iterator[slice]:
+def _leaves(data: zips.Sliceable, edges: tuple[int, ...]) -> Iterator[bytes | memoryview]:
     if edges[-1] == 0:
-        yield slice(0, 0)
+        yield b""
     for start, end in itertools.pairwise(edges):
         for at in range(start, end, LEAF):
-            yield slice(at, min(at + LEAF, end))
+            yield data[at : min(at + LEAF, end)]

@@ -30,7 +30,6 @@ from .chunkers import Splitter, chunker
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from ..archive.zips import Sliceable
     from ..blockstore import Sink
 
 PENDING = 16
@@ -131,12 +130,12 @@ class FileHasher:
             self._sink(Block(cid, bytes(chunk)))
 
 
-def cut_file(data: Sliceable, cuts: Iterable[slice], sink: Sink | None = None) -> UnixfsFile:
-    """Return a file whose leaves are these consecutive parts of `data`."""
-    leaves = []
-    for cut in cuts:
-        chunk = data[cut]
-        leaves.append(Leaf(CID.of(chunk), cut.start, len(chunk)))
+def file_of(chunks: Iterable[bytes | memoryview], sink: Sink | None = None) -> UnixfsFile:
+    """Return a file whose leaves are these chunks, of which there is at least one."""
+    leaves, at = [], 0
+    for chunk in chunks:
+        leaves.append(Leaf(CID.of(chunk), at, len(chunk)))
+        at += len(chunk)
         if sink is not None:
             sink(Block(leaves[-1].cid, bytes(chunk)))
     return layout(leaves, sink=sink)

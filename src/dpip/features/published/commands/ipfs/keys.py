@@ -63,8 +63,9 @@ def list_(args: argparse.Namespace) -> int:
 
 def import_(args: argparse.Namespace) -> int:
     """Import a key. Raises InvalidArgument if the name is taken."""
+    keys = _keys()
     key = PrivateKey.from_protobuf(args.file.read_bytes())
-    _keys().put(args.name, key)
+    keys.put(args.name, key)
     print_value(args, {"Name": args.name, "Id": key.name.encode("k")}, key.name.encode("k"))
     return 0
 
