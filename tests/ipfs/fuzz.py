@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from tests.ipfs.archive import crafted, made
+from tests.ipfs.stores import multihashes
 
 from dpip.ipfs import car, ipns, multibase, varint
 from dpip.ipfs.archive import gzips, tars, zips
@@ -32,11 +33,9 @@ from dpip.ipfs.disk import frames
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.recipes import exporter, importer, plan
-from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs import nodes as unixfs
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.ipfs.unixfs.profiles import profile
+from dpip.ipfs.unixfs.importer import FileHasher, Profile
 
 if sys.platform == "win32":
     import psutil
@@ -62,14 +61,14 @@ class Reader:
 def readers() -> list[Reader]:
     """Return all parsers with valid samples."""
     store = MemoryBlockstore()
-    hasher = FileHasher(profile(chunker="size-100", max_links=3), lambda block: store.put([block]))
+    hasher = FileHasher(Profile(chunker="size-100", max_links=3), lambda block: store.put([block]))
     hasher.update(bytes(range(256)) * 8)
     hasher.finish()
-    directory = Directory(store, profile(chunker="size-100"))
+    directory = Directory(store)
     for number in range(40):
         directory.set(f"entry-{number}", CID.of(b"%d" % number), 5)
     directory.write()
-    blocks = [store.get(CID.v1(DAG_PB, one)) for one in store.multihashes()]
+    blocks = [store.get(CID.v1(DAG_PB, one)) for one in multihashes(store)]
     nodes = [block for block in blocks if _is_node(block)]
     value = {"a": [1, -2, None, True], "b": {"c": b"bytes", "d": CID.of(b"x")}, "e": "text"}
     cbor = dagcbor.encode(value)
@@ -86,12 +85,10 @@ def readers() -> list[Reader]:
             "varint", [varint.encode(n) for n in (0, 300, 2**63)], lambda b: varint.decode(b, 0)
         ),
         Reader("cid", [some[0].cid.raw, CID.parse("bafkqaaa").raw], CID.from_bytes),
-        Reader("multibase", [b"bafkqaaa", b"zabc", b"k51q", b"uAQID"], _multibase),
+        Reader("multibase", [b"bafkqaaa", b"zabc", b"k51q", b"f0102"], _multibase),
         Reader("dag-pb", nodes, dagpb.decode),
-        Reader("dag-pb sizes", nodes, lambda b: list(dagpb.measured(b))),
         Reader("unixfs", nodes, lambda b: unixfs.read(CID.of(b, DAG_PB), b)),
         Reader("dag-cbor", [cbor], dagcbor.decode),
-        Reader("dag-json", [b'{"a":[1,{"/":"bafkqaaa"}],"b":null}'], dag.read_json),
         Reader("car", [cars], lambda b: list(car.read(io.BytesIO(b)))),
         Reader("ipns", [record], lambda b: ipns.verify(b, key.name, 0)),
         Reader("key", [key.to_protobuf()], PrivateKey.from_protobuf),
@@ -131,7 +128,7 @@ def _there_and_back(data: bytes) -> None:
     store = MemoryBlockstore()
     found = importer.take_apart(memoryview(data), lambda block: store.put([block]))
     out = bytearray()
-    exporter.rebuild(store.get, found.cid, out.extend)
+    exporter.rebuild(store.get, found, out.extend)
     assert out == data
 
 
@@ -158,7 +155,7 @@ def _tar_members(data: bytes) -> None:
 def _recipe(name: str, archive: bytes) -> Reader:
     """Return a function that rebuilds an archive after replacing a block of its recipe."""
     apart: list[Block] = []
-    root = importer.take_apart(memoryview(archive), apart.append).cid
+    root = importer.take_apart(memoryview(archive), apart.append)
 
     def read(data: bytes) -> None:
         for victim in apart[-6:]:

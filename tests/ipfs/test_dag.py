@@ -4,33 +4,30 @@ import pytest
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.car import ByteRange, Scope, select
-from dpip.ipfs.cid import CID, DAG_CBOR, DAG_JSON
+from dpip.ipfs.cid import CID, DAG_CBOR
 from dpip.ipfs.codecs import dagcbor
-from dpip.ipfs.errors import InvalidBlock, InvalidPath, LimitExceeded, NoLink, NotFound
+from dpip.ipfs.errors import InvalidPath, LimitExceeded, NoLink, NotFound
 from dpip.ipfs.unixfs import dag
-from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs.unixfs.directory import MAX_PLAIN, Directory
 
-SHARDED = UNIXFS_V1_2025.__class__("s", 1, "size-9", raw_leaves=True, max_links=9, hamt_threshold=0)
 HELLO = CID.of(b"hello")
 
 
-def tree(profile: object = UNIXFS_V1_2025) -> tuple[MemoryBlockstore, CID]:
-    """Return /sub/hello in directories of that profile."""
-    assert isinstance(profile, type(UNIXFS_V1_2025))
+def tree(max_plain: int = MAX_PLAIN) -> tuple[MemoryBlockstore, CID]:
+    """Return /sub/hello in directories that are sharded above that size."""
     store = MemoryBlockstore([Block(HELLO, b"hello")])
-    sub = Directory(store, profile)
+    sub = Directory(store, max_plain=max_plain)
     sub.set("hello", HELLO, 5)
     sub.set("other", CID.of(b"missing"), 7)
     below = sub.write()
-    top = Directory(store, profile)
+    top = Directory(store, max_plain=max_plain)
     top.set("sub", below.cid, below.tsize)
     return store, top.write().cid
 
 
-@pytest.mark.parametrize("profile", [UNIXFS_V1_2025, SHARDED])
-def test_paths_go_through_directories(profile: object) -> None:
-    store, root = tree(profile)
+@pytest.mark.parametrize("max_plain", [MAX_PLAIN, 0])
+def test_paths_go_through_directories(max_plain: int) -> None:
+    store, root = tree(max_plain)
     found = dag.resolve(store, root, ["sub", "hello"])
     assert found.cid == HELLO
     assert len(found.roots) == 3
@@ -42,25 +39,17 @@ def test_paths_go_through_directories(profile: object) -> None:
         dag.resolve(store, root, ["sub", "other", "x"])
 
 
-def test_paths_go_through_cbor_and_json() -> None:
-    json_block = b'{"list":[{"/":"%s"},1]}' % str(HELLO).encode()
-    json_cid = CID.of(json_block, DAG_JSON)
-    cbor = dagcbor.encode({"a": {"link": json_cid, "n": 1}})
+def test_paths_go_through_cbor() -> None:
+    cbor = dagcbor.encode({"a": {"list": [HELLO, 1], "n": 1}})
     root = CID.of(cbor, DAG_CBOR)
-    store = MemoryBlockstore(
-        [Block(root, cbor), Block(json_cid, json_block), Block(HELLO, b"hello")]
-    )
-    assert dag.resolve(store, root, ["a", "link", "list", "0"]).cid == HELLO
-    assert dag.resolve(store, root, ["a", "n"]).remainder == ("a", "n")
-    for missing in (["b"], ["a", "link", "list", "7"], ["a", "n", "x"]):
+    store = MemoryBlockstore([Block(root, cbor), Block(HELLO, b"hello")])
+    assert dag.resolve(store, root, ["a", "list", "0"]).cid == HELLO
+    assert dag.resolve(store, root, ["a", "n"]).cid == root
+    for missing in (["b"], ["a", "list", "7"], ["a", "n", "x"]):
         with pytest.raises(NoLink):
             dag.resolve(store, root, missing)
-    assert dag.children(root, cbor) == [json_cid]
-    assert [block.cid for block in select(store, dag.ResolvedPath(root, (root,)))] == [
-        root,
-        json_cid,
-        HELLO,
-    ]
+    assert dag.children(root, cbor) == [HELLO]
+    assert [block.cid for block in select(store, dag.ResolvedPath(root, (root,)))] == [root, HELLO]
 
 
 def test_split_reads_content_paths() -> None:
@@ -70,12 +59,6 @@ def test_split_reads_content_paths() -> None:
             dag.split(path)
     with pytest.raises(LimitExceeded):
         dag.split(f"{HELLO}" + "/a" * 1000)
-
-
-@pytest.mark.parametrize("data", [b"{", b'{"/":"nope"}', b"[" * 100_000])
-def test_broken_json_is_an_invalid_block(data: bytes) -> None:
-    with pytest.raises(InvalidBlock):
-        dag.read_json(data)
 
 
 @pytest.mark.parametrize(("scope", "count"), [("block", 3), ("entity", 3), ("all", 3)])

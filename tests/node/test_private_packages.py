@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
 import subprocess
@@ -12,14 +11,12 @@ import urllib.request
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
-from starlette.requests import Request
-from starlette.responses import Response
 from tests import programs
 from tests.features.peers.processes import fetch
+from tests.ipfs.stores import leaf_cids
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.asking import request_for
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
@@ -27,7 +24,6 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.base.errors import UsageError
 from dpip.ipfs.cid import CID, RAW
 from dpip.node.access.access_control import Readers
-from dpip.node.access.private_packages import BlockAccessControl, PackageAccess
 from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
@@ -131,7 +127,7 @@ def blocks_of(home: Path, archive: Archive) -> list[CID]:
     with opened(home) as archives:
         found = archives.add(archive.sha256)
         assert found.recipe is not None
-        [leaf, *_] = archives.leaf_cids(found)
+        [leaf, *_] = leaf_cids(archives, found)
         return [found.root, found.recipe, leaf]
 
 
@@ -165,38 +161,6 @@ def test_only_readers_get_private_files_by_hash(running: AnyNode, tmp_path: Path
     for cid in blocks_of(running.home, public):
         assert status(f"{running.url}/ipfs/{cid}?format=raw")[0] == 200
         assert json.loads(status(f"{running.url}/routing/v1/providers/{cid}")[1])["Providers"]
-
-
-def test_cached_answers_about_private_files_are_dropped() -> None:
-    """The blocks of a private file may be unknown until the first request."""
-    given: list[str] = []
-
-    class Grows:
-        version = 1
-
-        @staticmethod
-        def scan_blocks() -> None:
-            pass
-
-    async def public(request: Request) -> Response:
-        given.append("answer")
-        return Response()
-
-    access = SimpleNamespace(
-        index=SimpleNamespace(private_files=Grows),
-        readers=Readers((), lambda _: False),
-        clear_block_caches=lambda: given.append("forget"),
-    )
-    control = BlockAccessControl(cast("PackageAccess", access), full=public, public=public)
-
-    def ask() -> None:
-        asyncio.run(control.answer(request_for(client="10.0.0.1")))
-
-    ask()
-    ask()
-    Grows.version = 2
-    ask()
-    assert given == ["forget", "answer", "answer", "forget", "answer"]
 
 
 def test_only_readers_learn_providers_of_private_files(running: AnyNode, tmp_path: Path) -> None:

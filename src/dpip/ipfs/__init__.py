@@ -22,7 +22,7 @@ Send it elsewhere as a CAR file. The reader checks each block against its CID:
     >>> received.has(cid)
     True
 
-This module has CIDs, blocks, and wrappers that add a feature to any block store. The rest of the
+This module has CIDs, blocks, and wrappers that add a feature to a block store. The rest of the
 interface is in eleven modules. All others are private, which an import contract enforces.
 
     errors        the exceptions, all derived from `IpfsError`
@@ -45,30 +45,28 @@ from typing import TYPE_CHECKING
 
 __all__ = [
     "CID",
-    "CODEC_NAMES",
     "DAG_PB",
     "RAW",
     "Block",
     "Blockstore",
-    "BlockstoreWrapper",
     "BufferedBlockstore",
     "CachedBlockstore",
     "FailoverBlockstore",
     "MemoryBlockstore",
-    "SingleFlight",
+    "ObservedBlockstore",
+    "WritableBlockstore",
     "inline",
     "verify",
 ]
 
 if TYPE_CHECKING:
-    from .blockstore import Block, Blockstore, MemoryBlockstore
-    from .cid import CID, CODEC_NAMES, DAG_PB, RAW, inline, verify
+    from .blockstore import Block, Blockstore, MemoryBlockstore, WritableBlockstore
+    from .cid import CID, DAG_PB, RAW, inline, verify
     from .wrappers import (
-        BlockstoreWrapper,
         BufferedBlockstore,
         CachedBlockstore,
         FailoverBlockstore,
-        SingleFlight,
+        ObservedBlockstore,
     )
 else:
     # The names are imported on first use. A resolver that only reads zip files with `archive`

@@ -12,19 +12,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, Protocol
 
 from . import varint
-from .blockstore import Block
+from .blockstore import Block, Blockstore
 from .cid import CID, DAG_PB, RAW, inline, verify
 from .codecs import dagcbor
 from .errors import InvalidArgument, InvalidBlock, InvalidCar, InvalidCid, LimitExceeded
 from .unixfs import dag, nodes
 from .unixfs.nodes import Kind
-from .wrappers import BlockstoreWrapper
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from typing import BinaryIO
-
-    from .blockstore import Blockstore
 
 
 MAX_HEADER = 1 << 20
@@ -100,7 +97,7 @@ def read(source: Readable) -> Reader:
     return Reader(tuple(roots), source)
 
 
-class FileBlockstore(BlockstoreWrapper):
+class FileBlockstore(Blockstore):
     """The blocks of a CAR file, in front of the store `inner`. Not for several threads.
 
     Only their positions are in memory; `get` reads and verifies a block. `damage` says why the file
@@ -108,7 +105,7 @@ class FileBlockstore(BlockstoreWrapper):
     """
 
     def __init__(self, file: BinaryIO, inner: Blockstore) -> None:
-        super().__init__(inner)
+        self._inner = inner
         self._file = file
         self._places: dict[bytes, tuple[int, int]] = {}
         self.roots = read(file).roots
@@ -136,18 +133,14 @@ class FileBlockstore(BlockstoreWrapper):
     def get(self, cid: CID) -> bytes:
         """Return the block's bytes. Raises ContentMismatch if they are damaged in the file."""
         if (place := self._places.get(cid.multihash)) is None:
-            return self.inner.get(cid)
+            return self._inner.get(cid)
         self._file.seek(place[0])
         return verify(cid, self._file.read(place[1]))
-
-    def has(self, cid: CID) -> bool:
-        """Return whether the file or the store has the block."""
-        return cid.multihash in self._places or self.inner.has(cid)
 
     def size(self, cid: CID) -> int:
         """Return the block's length in bytes."""
         place = self._places.get(cid.multihash)
-        return self.inner.size(cid) if place is None else place[1]
+        return self._inner.size(cid) if place is None else place[1]
 
 
 def _length(source: Readable, limit: int) -> int | None:
@@ -200,14 +193,17 @@ class ByteRange:
     @classmethod
     def parse(cls, text: str) -> ByteRange:
         """Parse `from:to`, where `to` may be `*`. Raises InvalidArgument."""
-        first, colon, last = text.partition(":")
+        first, _, last = text.partition(":")
         try:
             found = cls(int(first), None if last == "*" else int(last))
         except ValueError:
             raise InvalidArgument(f"invalid entity-bytes {text!r}, expected from:to") from None
-        if not colon or (found.last is not None and found.first >= 0 > found.last and not first):
-            raise InvalidArgument(f"invalid entity-bytes {text!r}, expected from:to")
-        if found.last is not None and _same_sign(found) and found.first > found.last:
+        # Positions from different ends cannot be compared before the size is known.
+        if (
+            found.last is not None
+            and found.first > found.last
+            and (found.first < 0) == (found.last < 0)
+        ):
             raise InvalidArgument(f"entity-bytes {text!r} ends before it begins")
         return found
 
@@ -218,10 +214,6 @@ class ByteRange:
             return start, size
         last = self.last if self.last >= 0 else size + self.last
         return start, min(last + 1, size)
-
-
-def _same_sign(found: ByteRange) -> bool:
-    return found.last is not None and (found.first >= 0) == (found.last >= 0)
 
 
 def select(

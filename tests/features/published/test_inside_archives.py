@@ -13,6 +13,9 @@ from tests.simple.fixture_index import _tar_bytes, noise, zip_bytes
 
 from dpip import settings
 from dpip.cli import main
+from dpip.ipfs import CID
+from dpip.ipfs.unixfs import Link
+from dpip.ipfs.unixfs.directory import write_directory
 from dpip.store.content_store import opened
 
 Run = Callable[..., bytes]
@@ -33,19 +36,19 @@ def run(capfdbinary: pytest.CaptureFixture[bytes]) -> Run:
 
 def add(run: Run, path: Path, content: bytes, *options: str) -> str:
     path.write_bytes(content)
-    return run("add", "-Q", *options, path).decode().strip()
+    return run("add", "-q", *options, path).decode().strip()
 
 
 @pytest.mark.parametrize("name", KINDS)
 def test_an_archive_is_a_tree(name: str, run: Run, tmp_path: Path) -> None:
-    root = add(run, tmp_path / name, KINDS[name](MEMBERS), "-w", "--trickle")
+    file = CID.parse(add(run, tmp_path / name, KINDS[name](MEMBERS), "--trickle"))
+    with opened(settings.load().home) as archives:
+        root = write_directory([Link(file, name)], lambda block: archives.store.put([block])).cid
     archive = f"/ipfs/{root}/{name}"
     assert run("ls", f"{archive}/") == b"- 5 README\n- 2500010 lamp/\n"
     assert run("ls", f"ipfs://{root}/{name}/") == run("ls", f"{root}/{name}/")
     assert run("ls", f"{archive}/lamp") == b"- 10 __init__.py\n- 2500000 data/\n"
     assert run("cat", f"{archive}/lamp/data/large") == LARGE
-    part = run("cat", f"{archive}/lamp/data/large", "-o", 2**20 - 2, "-l", 5)
-    assert part == LARGE[2**20 - 2 : 2**20 + 3]
     assert b"is a directory" in run("cat", f"{archive}/lamp", code=1)
     for command in ("ls", "cat"):
         assert b"has no 'lam'" in run(command, f"{archive}/lam", code=1)

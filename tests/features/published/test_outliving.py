@@ -13,6 +13,8 @@ from tests import programs
 from tests.features.published.test_following import ask, get, run, sync
 from tests.features.published.test_kubo import install, mounted
 from tests.ipfs import swarms
+from tests.ipfs.kubo_client import KuboClient
+from tests.ipfs.trees import has_all
 from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
@@ -23,7 +25,6 @@ from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.ipns.record_stores import DiskRecords
-from dpip.ipfs.kubo.rpc import Kubo
 
 if TYPE_CHECKING:
     import subprocess
@@ -108,7 +109,7 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
     with FixtureIndex() as upstream, node(a, "--index-url", upstream.url) as publisher:
         head = publish(a, upstream)
         run(b, "index", "use", "--keep", f"{head['name']}@{publisher.url}")
-        run(b, "ipfs", "verify", head["root"])
+        assert has_all(b, head["root"])
         upstream.add("unused", newer)
         root = ask(a, "mirror", "sync")["published"]["root"]
         assert root != head["root"]
@@ -116,7 +117,7 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
             follower.schedule_tasks("index heads", "whole indexes")
             until(lambda: set(pins().values()) == {root})
     run(b, "store", "gc", "--cache", "--grace", "0")
-    run(b, "ipfs", "verify", f"/ipns/{head['name']}")
+    assert has_all(b, root)
     assert newer.filename in run(b, "ipfs", "ls", f"{root}/unused")
     run(b, "index", "remove", head["name"])
     assert pins() == {}
@@ -202,7 +203,7 @@ def test_with_kubo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
         use(at_b)
         run(b, "index", "use", "--only", name)
-        with node(b, *NO_UPSTREAM) as follower, Kubo(at_b.api) as rpc:
+        with node(b, *NO_UPSTREAM) as follower, KuboClient(at_b.api) as rpc:
             follower.schedule_tasks("used projects of indexes", "IPFS daemon")
             assert installs(follower.simple, tmp_path / "at-b")
             at_a.stop()
@@ -216,7 +217,7 @@ def test_with_kubo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         at_b.stop()
         at_b.start()
         at_b.rpc("repo/gc")
-        with Kubo(at_b.api) as rpc:
+        with KuboClient(at_b.api) as rpc:
             held = {cid.multihash for cid in rpc.refs_local()}
         assert CID.of(UNUSED.content).multihash not in held
 

@@ -9,6 +9,7 @@ import zlib
 
 import pytest
 from tests.ipfs.archive import made
+from tests.ipfs.stores import delete, multihashes
 from zlib_ng import zlib_ng
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
@@ -32,8 +33,7 @@ def tree(store: MemoryBlockstore, cid: CID) -> dict[str, bytes]:
 
 @pytest.mark.parametrize("level", range(1, 10))
 def test_wheels_of_every_level_are_rebuilt(level: int) -> None:
-    _, imported = made.round_trip(made.wheel(level=level))
-    assert imported.compressed_size == 0
+    assert not made.compressed_members(*made.round_trip(made.wheel(level=level)))
 
 
 @pytest.mark.process
@@ -47,15 +47,15 @@ def test_sdists_of_every_format_are_rebuilt(form: int, level: int) -> None:
 
 def test_members_are_an_ordinary_directory() -> None:
     store, imported = made.round_trip(made.wheel())
-    assert tree(store, imported.cid) == made.PACKAGE
+    assert tree(store, imported) == made.PACKAGE
 
 
 def test_wheel_and_sdist_share_contents() -> None:
     store = MemoryBlockstore()
     made.import_into(store, made.wheel())
-    before = sum(map(len, (store.get(CID(mh)) for mh in store.multihashes())))
+    before = sum(map(len, (store.get(CID(mh)) for mh in multihashes(store))))
     made.import_into(store, made.sdist())
-    after = sum(map(len, (store.get(CID(mh)) for mh in store.multihashes())))
+    after = sum(map(len, (store.get(CID(mh)) for mh in multihashes(store))))
     assert after - before < 3000
 
 
@@ -64,33 +64,32 @@ def test_next_release_is_small_even_if_all_times_change() -> None:
     store = MemoryBlockstore()
     first = made.wheel(files, year=2024)
     made.import_into(store, first)
-    before = set(store.multihashes())
+    before = set(multihashes(store))
     second = made.wheel({**files, "demo/p7/module_7.py": b"changed\n"}, year=2025)
     imported = made.import_into(store, second)
     assert made.rebuilt(store, imported) == second
-    added = sum(store.size(CID(mh)) for mh in set(store.multihashes()) - before)
+    added = sum(store.size(CID(mh)) for mh in set(multihashes(store)) - before)
     assert added < len(second) * 0.06
 
 
 def test_gzip_members_are_decompressed() -> None:
     inner = gzip.compress(made.text(5), 6, mtime=77)
     store, imported = made.round_trip(made.wheel({"data/model.json.gz": inner}))
-    assert tree(store, imported.cid) == {"data/model.json.gz!gunzip": made.text(5)}
+    assert tree(store, imported) == {"data/model.json.gz!gunzip": made.text(5)}
 
 
 def test_gzip_file_with_several_members_stays_compressed() -> None:
     double = gzip.compress(b"one") + gzip.compress(b"two")
     odd = {"two.gz": double, "cut.gz": gzip.compress(made.text(1))[:-3], "not.gz": b"\x1f\x8b\x08"}
     store, imported = made.round_trip(made.wheel(odd))
-    assert tree(store, imported.cid) == odd
+    assert tree(store, imported) == odd
 
 
 def test_stream_of_unknown_encoder_is_stored_compressed() -> None:
     odd = _deflate_in_two_flushes(made.text(9))
     archive = _replace_stream(made.wheel({"a.txt": made.text(9)}), odd)
     store, imported = made.round_trip(archive)
-    assert imported.compressed_size == len(odd)
-    assert tree(store, imported.cid) == {"a.txt!deflate": odd}
+    assert tree(store, imported) == {"a.txt!deflate": odd}
 
 
 @pytest.mark.process
@@ -130,9 +129,9 @@ def test_streamed_zips_with_descriptors() -> None:
 
 def test_rebuild_reports_a_missing_block() -> None:
     store, imported = made.round_trip(made.wheel())
-    for multihash in list(store.multihashes()):
+    for multihash in list(multihashes(store)):
         data = store.get(CID(multihash))
-        store.delete([CID(multihash)])
+        delete(store, [CID(multihash)])
         with pytest.raises(NotFound):
             made.rebuilt(store, imported)
         store.put([Block(CID(multihash), data)])
@@ -146,10 +145,10 @@ def test_rebuild_detects_a_changed_encoder(
     store, imported = made.round_trip(made.wheel(level=6))
     monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.Zlib(1))
     with pytest.raises(ContentMismatch):
-        rebuild(store.get, imported.cid, lambda piece: None)
+        rebuild(store.get, imported, lambda piece: None)
     monkeypatch.delitem(encoders.ALL, "zlib:6")
     with pytest.raises(Unavailable, match="zlib:6"):
-        rebuild(store.get, imported.cid, lambda piece: None)
+        rebuild(store.get, imported, lambda piece: None)
 
 
 @pytest.mark.process
@@ -161,20 +160,20 @@ def test_archives_written_by_zlib_ng_are_split(monkeypatch: pytest.MonkeyPatch) 
         archives = {"zlib-ng:9": made.sdist(package), "zlib-ng:6": made.wheel(package, level=6)}
     for encoder, archive in archives.items():
         store, imported = made.round_trip(archive)
-        assert encoder in read_about(store.get, imported.cid).encoders
-        assert imported.compressed_size == 0
+        assert encoder in read_about(store.get, imported).encoders
+        assert not made.compressed_members(store, imported)
 
 
 def test_recipe_has_size_and_hash() -> None:
     archive = made.sdist()
     store, imported = made.round_trip(archive)
-    about = read_about(store.get, imported.cid)
+    about = read_about(store.get, imported)
     assert (about.format, about.size, about.encoders) == ("tar.gz", len(archive), ("zlib:9",))
 
 
 def test_import_is_deterministic() -> None:
     archive = made.wheel({f"m{n}.py": made.text(n, 5000) for n in range(60)})
-    assert len({made.round_trip(archive)[1].cid for _ in range(3)}) == 1
+    assert len({made.round_trip(archive)[1] for _ in range(3)}) == 1
 
 
 def test_known_streams_are_not_compressed_again(monkeypatch: pytest.MonkeyPatch) -> None:

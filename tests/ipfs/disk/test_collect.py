@@ -4,10 +4,11 @@ import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.blockstore import fill
 from tests.ipfs.disk.conftest import Adder, Clock
+from tests.ipfs.stores import multihashes
 
 from dpip.ipfs.blockstore import Block
-from dpip.ipfs.cid import CID
-from dpip.ipfs.codecs.dagpb import Link, PBNode, cid_of, encode
+from dpip.ipfs.cid import CID, DAG_PB
+from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.garbage import ReachableBlocks, collect
@@ -19,8 +20,8 @@ from dpip.ipfs.unixfs.nodes import DIRECTORY
 def directory(store: DiskBlockstore, *children: CID) -> CID:
     links = tuple(Link(cid, f"child-{n}") for n, cid in enumerate(children))
     data = encode(PBNode(links, DIRECTORY))
-    store.put([Block(cid_of(data), data)])
-    return cid_of(data)
+    store.put([Block(CID.of(data, DAG_PB), data)])
+    return CID.of(data, DAG_PB)
 
 
 def test_unpinned_blocks_are_removed(disk: DiskBlockstore, clock: Clock) -> None:
@@ -102,7 +103,7 @@ def test_unpinned_archive_is_removed_with_its_blocks(
     assert collect(archives).archives == 0, "it is young"
     clock.now += 7200
     assert collect(archives).archives == 1
-    assert list(disk.multihashes()) == []
+    assert list(multihashes(disk)) == []
     assert archives.whole(archive) is None
 
 
@@ -110,7 +111,7 @@ def test_a_pin_made_during_the_sweep_is_respected(
     disk: DiskBlockstore, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fill(disk, [bytes([n]) * 10 for n in range(100)])
-    late = max(disk.multihashes())
+    late = max(multihashes(disk))
     clock.now += 7200
     update, first = ReachableBlocks.update, iter([True])
 

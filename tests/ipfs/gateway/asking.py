@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import io
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from starlette.requests import Request
@@ -15,12 +16,11 @@ from dpip.ipfs import car, ipns
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_CBOR, DAG_PB
 from dpip.ipfs.codecs import dagcbor, dagpb
-from dpip.ipfs.gateway.server import GatewayServer
+from dpip.ipfs.gateway import ContentSource, serve
 from dpip.ipfs.ipns.keys import PrivateKey
 from dpip.ipfs.unixfs import nodes
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.ipfs.unixfs.profiles import profile
+from dpip.ipfs.unixfs.importer import FileHasher, Profile
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping
@@ -29,7 +29,7 @@ NOW = 1_800_000_000 * ipns.SECOND
 KEY = PrivateKey.from_seed(bytes(32))
 NAME = KEY.name.encode("k")
 LONG = hashlib.shake_128(b"long").digest(5000)
-CHUNKED = profile(chunker="size-1000", max_links=3)
+CHUNKED = Profile(chunker="size-1000", max_links=3)
 ABSENT = str(CID.of(b"absent"))
 
 
@@ -135,5 +135,5 @@ def world() -> World:
         "symlink": str(symlink[0]), "data": str(data[0]), "holed": str(holed[0]),
         "root": str(root[0]), "name": NAME, "absent": ABSENT,
     }  # fmt: skip
-    made.app = GatewayServer(made.store, made.records, clock=lambda: made.now).answer
+    made.app = partial(serve, ContentSource(made.store, made.records, lambda: made.now))
     return made

@@ -24,8 +24,7 @@ from dpip.ipfs.errors import (
 )
 from dpip.ipfs.remote.gateways import MAX_BLOCK, DirectHttp, GatewayBlockstore, GatewayClient
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs.unixfs.importer import UNIXFS_V1_2025, FileHasher
 
 
 class Scripted:
@@ -197,10 +196,6 @@ def test_gateway_that_answered_is_asked_first(
         gateways.get(root)
 
 
-def test_gateways_are_read_only(stack: ExitStack) -> None:
-    gateways = client(stack, *serve(stack, MemoryBlockstore()))
-    for write in (lambda: gateways.put([]), lambda: gateways.delete([]), gateways.multihashes):
-        with pytest.raises(InvalidArgument):
-            write()
+def test_a_gateway_is_needed() -> None:
     with pytest.raises(InvalidArgument):
         GatewayBlockstore([])

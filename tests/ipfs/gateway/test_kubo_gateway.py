@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 from tests import programs
 from tests.ipfs.gateway.asking import KEY, Reply, World
+from tests.ipfs.stores import multihashes
 
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block
@@ -44,12 +45,11 @@ QUESTIONS: list[tuple[str, dict[str, str]]] = [
     *(("/ipfs/{root}/sub/long", {"range": f"bytes={text}"}) for text in
       ("0-5", "5-", "-5", "0-5,7-9", "99999-", "0-99999", "990-2010")),
     *((f"/ipfs/{path}", {}) for path in
-      ("{root}/sub", "{root}/sub?a=b", "{site}/", "{root}/symlink", "{root}/nope", "{data}",
-       "{absent}", "nope", "ipfs/{hello}", "{root}/sub/hello.txt/x", "?uri=ipfs%3A%2F%2F{hello}")),
+      ("{root}/sub", "{root}/sub?a=b", "{site}/", "{root}/symlink", "{root}/nope",
+       "{absent}", "nope", "{root}/sub/hello.txt/x")),
     ("/ipfs/{absent}", {"cache-control": "only-if-cached"}),
     ("/ipfs/{hello}", {"cache-control": "only-if-cached"}),
     ("/ipfs/{root}", {"service-worker": "script"}),
-    ("/ipfs/{data}?format=dag-json", {}),
     ("/ipns/{name}/", {}), ("/ipns/{name}/hello.txt", {}), ("/ipns/{name}?format=raw", {}),
     ("/ipns/{name}?format=car&dag-scope=block", {}), ("/ipns/{name}?format=ipns-record", {}),
     ("/ipns/{name}/x?format=ipns-record", {}),
@@ -70,7 +70,7 @@ def ask_kubo(kubo: Kubo, path: str, method: str, headers: dict[str, str]) -> Rep
 @pytest.fixture
 def both(world: World, kubo: Kubo) -> tuple[World, Kubo]:
     """Return the test data and a Kubo daemon with the same blocks and IPNS name."""
-    cids = [CID.v1(0x55, multihash) for multihash in world.store.multihashes()]
+    cids = [CID.v1(0x55, multihash) for multihash in multihashes(world.store)]
     blocks = (Block(cid, world.store.get(cid)) for cid in cids)
     kubo.rpc("dag/import", body=b"".join(car.write(cids[:1], blocks)), pin_roots=False)
     world.now = time.time_ns()
@@ -140,7 +140,8 @@ def test_responses_for_conformance_fixtures(world: World, kubo: Kubo) -> None:
             part = f"{url}?format=car&dag-scope=entity&entity-bytes="
             questions = [part + "0:0", part + "1024:*"]
             questions += [f"{url}?format=raw", f"{url}?format=car&dag-scope=block"]
-            questions += [url, f"{url}?format=car"] if whole else []
+            questions += [f"{url}?format=car"] if whole else []
+            questions += [url] if whole and not url.endswith("/document") else []
             for question in questions:
                 if "entity-bytes=1024" in question and not whole:
                     continue

@@ -5,21 +5,23 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.features.peers.news.index_heads import IndexHeads
-from dpip.features.published import content_routing, ipfs_content
-from dpip.features.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
+from dpip.features.published import ipfs_content
+from dpip.features.published.content_routing import own_provider
 from dpip.features.published.indexes import ipns_names
 from dpip.features.published.keep_tasks import KEEP_INTERVAL, KeeperTasks
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.layer import FollowedLayer
-from dpip.features.published.republish import RENEWAL_INTERVAL, renew
+from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
-from dpip.ipfs.gateway import GatewayServer
+from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, serve
 from dpip.ipfs.ipns import DnsLinks, parse_name
+from dpip.ipfs.kubo import POLL_INTERVAL
+from dpip.ipfs.remote import in_thread
 from dpip.node.access.policy import Access, Route
 from dpip.node.lifecycle import RELOAD_INTERVAL
 from dpip.node.routing import AND_BELOW
@@ -36,6 +38,10 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
+REFRESH_INTERVAL = 60.0
+"""Seconds between searches for new heads."""
+HEAD_INTERVAL = 0.25
+"""Seconds between checks for heads that a refresh or a peer has stored."""
 FOLLOWED_HINT = "Run `dpip index refresh --wait`, or name another gateway with `dpip index use`."
 
 
@@ -43,52 +49,54 @@ class PublishedService(Service):
     """Raises UsageError for an invalid followed index."""
 
     def __init__(self, core: NodeCore, graph: PeerGraph) -> None:
-        settings, stored, access = core.settings, core.stored, core.access
+        settings, stored = core.settings, core.stored
         self._core = core
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
         self.followed = FollowedLayer(core, graph)
-        self._keeping = KeeperTasks()
+        self._keeping = KeeperTasks(self.followed)
         self.heads = IndexHeads(
             ipfs_content.records(settings),
-            lambda: head_names(self.followed.following.settings),
+            lambda: head_names(self.followed.settings),
             time.time_ns,
         )
         """The heads that this node tells its peers about, and takes from them."""
-        self._routing = content_routing.routing(
-            settings, access.reader_blocks, access.public_blocks, self.heads.is_followed
-        )
-        # One gateway for each view, whichever path or host leads to it.
-        self.gateway = cache(self._gateway)
+        self._provider: RoutingPeer | None = None
         self.routes = [
-            Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self.gateway),
-            Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self.gateway),
+            Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, self._gateway),
+            Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway),
             Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, self._router),
         ]
 
     def prepare(self, url: str) -> None:
         """Tell IPFS clients that this node is at `url`."""
         settings = self._core.settings
-        provider = content_routing.own_provider(settings, urlsplit(url).port or settings.port)
-        if provider is None:
+        self._provider = own_provider(settings, urlsplit(url).port or settings.port)
+        if self._provider is None:
             log.warning("peers cannot find the address of this node: set public_url")
-        self._routing.set_provider(provider)
 
     def start(self, url: str) -> None:
         """Start the background tasks."""
         supervisor = self._core.supervisor
         supervisor.start("IPNS renewal", self._renew_records, every=RENEWAL_INTERVAL)
         supervisor.start("changes of followed indexes", self._apply_changes, every=RELOAD_INTERVAL)
-        self.followed.following.start_search()
+        self.followed.start_search()
         self._core.downloader.after_storing(self._keeping.note_download)
-        supervisor.include(
-            lambda: {"followed indexes": self.followed.following.problem()}, FOLLOWED_HINT
-        )
+        supervisor.include(lambda: {"followed indexes": self.followed.problem()}, FOLLOWED_HINT)
         self._watch_followed_indexes()
         if (kubo := self.kubo) is not None:
             sync = partial(asyncio.to_thread, kubo.sync, if_due=True)
             supervisor.start("IPFS daemon", sync, every=SYNC_INTERVAL)
-            supervisor.include(lambda: {"IPNS over PubSub": kubo.problem})
+
+            def follow() -> None:
+                kubo.follow(self.followed.settings)
+
+            # The daemon may search the network for long, which must not delay the node's end.
+            supervisor.start(
+                "IPNS over PubSub",
+                lambda: asyncio.wrap_future(in_thread(follow)),
+                every=POLL_INTERVAL,
+            )
 
     async def aclose(self) -> None:
         """Stop keeping indexes, and close all connections."""
@@ -100,27 +108,23 @@ class PublishedService(Service):
     async def _apply_changes(self) -> None:
         """Catch up with `dpip index use`, which changes the setting while the node runs."""
         self._watch_followed_indexes()
-        if self.kubo is not None:
-            await asyncio.to_thread(self.kubo.follow, self.followed.following.settings)
 
     def _watch_followed_indexes(self) -> None:
         """Start the tasks for followed indexes once there are any."""
         start, followed = self._core.supervisor.start, self.followed
         if not followed.is_active or "index heads" in self._core.supervisor.tasks:
             return
-        pages = self._core.pages.upstream
-        start("changes of indexes", lambda: followed.following.compare(pages), every=HEAD_INTERVAL)
+        start("changes of indexes", followed.expire_changed, every=HEAD_INTERVAL)
         start("index heads", self._refresh_heads, every=REFRESH_INTERVAL)
         for name, keep, every in (
             ("used projects of indexes", self._keeping.keep_used, KEEP_INTERVAL),
             ("whole indexes", self._keeping.keep_whole, RELOAD_INTERVAL),
         ):
-            work = partial(keep, lambda: followed.following)
-            start(name, work, every=every, longest_pause=REFRESH_INTERVAL)
+            start(name, keep, every=every, longest_pause=REFRESH_INTERVAL)
 
     async def _refresh_heads(self) -> None:
         if not self._core.settings.offline:
-            await self.followed.following.refresh()
+            await self.followed.refresh()
 
     async def _renew_records(self) -> None:
         await asyncio.to_thread(
@@ -128,7 +132,14 @@ class PublishedService(Service):
         )
 
     def _router(self, view: View) -> Handler:
-        return self._routing.router(for_reader=view.is_reader).answer
+        access, records = self._core.access, ipfs_content.records(self._core.settings)
+
+        def keep(name: CID, raw: bytes, now: int) -> None:
+            # Anybody may publish records here, so few are kept of names that are not followed.
+            records.put(name, raw, now, guest=not self.heads.is_followed(name.encode("k")))
+
+        blocks = access.reader_blocks if view.is_reader else access.public_blocks
+        return DelegatedRouter(blocks, records, lambda: self._provider, keep).answer
 
     def _gateway(self, view: View) -> Handler:
         settings = self._core.settings
@@ -137,14 +148,13 @@ class PublishedService(Service):
             archive = self._core.stored.contents.published_as(root)
             return None if archive is None else f"/files/{archive.sha256}/{archive.filename}"
 
-        gateway = GatewayServer(
+        source = ContentSource(
             view.blocks,
             ipfs_content.records(settings),
             dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
             other_url=file_url,
         )
-        self._core.access.block_caches.append(gateway.forget)
-        return gateway.answer
+        return partial(serve, source)
 
 
 def head_names(settings: Settings) -> Iterator[CID]:

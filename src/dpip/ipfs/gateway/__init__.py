@@ -1,24 +1,21 @@
 """HTTP servers for IPFS content (https://specs.ipfs.tech/http-gateways/).
 
-`GatewayServer` answers requests for the trustless gateway (blocks, CAR files and IPNS records,
+`serve` answers requests for the trustless gateway (blocks, CAR files and IPNS records,
 which clients verify) and the path gateway (files and directories, for clients that trust the
 server). Inside it, `dispatch.answer` turns a `GatewayRequest` into a `GatewayResponse` without
 Starlette. `DelegatedRouter` tells clients who has a block. The client is in `remote`.
 """
 
 from .content import ContentSource, resolve_names
-from .request import ContentPath, requested_path
+from .request import ContentPath
 from .routing import DelegatedRouter, RoutingPeer
-from .server import GatewayServer
-from .subdomains import Subdomain
+from .server import serve
 
 __all__ = [
     "ContentPath",
     "ContentSource",
     "DelegatedRouter",
-    "GatewayServer",
     "RoutingPeer",
-    "Subdomain",
-    "requested_path",
     "resolve_names",
+    "serve",
 ]

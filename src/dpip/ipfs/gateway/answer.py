@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from dataclasses import dataclass
 from email.utils import formatdate
 from http import HTTPStatus
@@ -18,6 +17,7 @@ from ..errors import (
     NotFound,
     Unavailable,
 )
+from ..ipns.records import SECOND
 from .request import GO_SAFE, quote_path
 
 if TYPE_CHECKING:
@@ -43,29 +43,17 @@ SHARED_HEADERS = {
 class GatewayResponse:
     """Status, headers and body: bytes, or a stream of pieces.
 
-    `length` is the size of a body that is not plain bytes, if known. `is_final` is False if the
-    response would change when a missing block arrives; it must not be cached.
+    `length` is the size of a stream, or of what HEAD leaves out, if known.
     """
 
     status: int
     headers: dict[str, str]
     body: bytes | Iterator[bytes] = b""
     length: int | None = None
-    is_final: bool = True
 
 
-def buffered(pieces: Iterator[bytes]) -> bytes | Iterator[bytes]:
-    """Join small pieces of a stream. A short stream is returned as bytes."""
-    joined = _joined(pieces)
-    first = next(joined, b"")
-    try:
-        second = next(joined, None)
-    except IpfsError as error:
-        return _flush_and_raise(first, error)
-    return first if second is None else itertools.chain((first, second), joined)
-
-
-def _joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
+def joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    """Join the small pieces of a stream."""
     pending: list[bytes] = []
     size = 0
     try:
@@ -75,38 +63,25 @@ def _joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
             if size >= PIECE:
                 yield b"".join(pending) if len(pending) > 1 else piece
                 pending, size = [], 0
-    except IpfsError as error:
-        yield from _flush_and_raise(b"".join(pending), error)
+    except IpfsError:
+        # Clients can use the data before a missing block.
+        yield b"".join(pending)
+        raise
     if pending:
         yield b"".join(pending)
 
 
-def _flush_and_raise(last: bytes, error: IpfsError) -> Iterator[bytes]:
-    """Yield the data before a missing block, which clients can use, then raise the error."""
-    yield last
-    raise error
+def cache_headers(max_age: int | None, now: int) -> dict[str, str]:
+    """Return the headers for content that may be cached for `max_age` seconds; None is forever.
 
-
-@dataclass(frozen=True, slots=True)
-class CachePolicy:
-    """How long a response may be cached: forever, or for `max_age` seconds if not None."""
-
-    mutable: bool = False
-    max_age: int | None = None
-    resolved_at: float = 0.0
-    """When the IPNS name was resolved, in seconds since 1970."""
-
-    @property
-    def cache_control(self) -> str | None:
-        """Cache-Control header for content."""
-        if not self.mutable:
-            return IMMUTABLE
-        return f"public, max-age={self.max_age}" if self.max_age else None
-
-    @property
-    def last_modified(self) -> str | None:
-        """When the IPNS name was resolved; None for immutable content."""
-        return formatdate(self.resolved_at, usegmt=True) if self.mutable else None
+    `now` is when its name was resolved, in nanoseconds since 1970.
+    """
+    if max_age is None:
+        return {"cache-control": IMMUTABLE}
+    headers = {"last-modified": formatdate(now / SECOND, usegmt=True)}
+    if max_age:
+        headers["cache-control"] = f"public, max-age={max_age}"
+    return headers
 
 
 STATUSES: tuple[tuple[type[IpfsError], HTTPStatus], ...] = (
@@ -140,24 +115,13 @@ def redirect(status: HTTPStatus, location: str) -> GatewayResponse:
     )
 
 
-def redirect_to_slash(request: GatewayRequest) -> GatewayResponse:
-    """Redirect to the same path with a slash at its end."""
-    query = f"?{request.raw_query}" if request.raw_query else ""
-    location = quote_path(request.path, "/$&+,:;=@") + "/" + query
-    return redirect(HTTPStatus.MOVED_PERMANENTLY, location)
-
-
-def not_modified(headers: dict[str, str]) -> GatewayResponse:
-    """Return a 304 response."""
+def not_modified(request: GatewayRequest, headers: dict[str, str]) -> GatewayResponse | None:
+    """Return a 304 response if the client has the ETag in `headers`, weak or strong; else None."""
+    known = {tag.strip().removeprefix("W/") for tag in request.header("if-none-match").split(",")}
+    if not known & {"*", headers["etag"].removeprefix("W/")}:
+        return None
     selected = {k: v for k, v in headers.items() if k in {"etag", "cache-control"}}
     return GatewayResponse(HTTPStatus.NOT_MODIFIED, selected)
-
-
-def etag_matches(header: str, etag: str) -> bool:
-    """Return whether If-None-Match contains an ETag. Weak and strong ones are equal."""
-    wanted = etag.removeprefix("W/")
-    options = (option.strip() for option in header.split(","))
-    return any(option == "*" or option.removeprefix("W/") == wanted for option in options)
 
 
 def disposition(kind: str, filename: str) -> str:

@@ -1,19 +1,26 @@
 """UnixFS nodes: files, directories and symlinks in DAG-PB (https://specs.ipfs.tech/unixfs/).
 
 The Data field of a DAG-PB node is a protobuf message: type 1, data 2, filesize 3, blocksizes 4 (one
-per link), hashType 5 and fanout 6 (HAMT), mode 7, mtime 8.
+per link), hashType 5 and fanout 6 (HAMT). Mode 7 and mtime 8 are ignored.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import TYPE_CHECKING
 
 from .. import varint
+from ..blockstore import Block
 from ..cid import CID, DAG_PB, RAW
 from ..codecs import dagpb
 from ..codecs.protobuf import VARINT, blob, fields, number
 from ..errors import InvalidBlock
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from ..blockstore import Sink
 
 MURMUR3_X64_64 = 0x22
 
@@ -31,7 +38,7 @@ class Kind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Data:
-    """UnixFS message of a node. Sizes are bytes; `mtime` is (seconds, nanoseconds)."""
+    """UnixFS message of a node. Sizes are bytes."""
 
     kind: Kind
     data: bytes | None = None
@@ -39,8 +46,6 @@ class Data:
     blocksizes: tuple[int, ...] = ()
     hash_type: int | None = None
     fanout: int | None = None
-    mode: int | None = None
-    mtime: tuple[int, int] | None = None
 
 
 DIRECTORY = b"\x08\x01"
@@ -48,7 +53,7 @@ DIRECTORY = b"\x08\x01"
 
 
 def encode(data: Data) -> bytes:
-    """Encode a message without mode and mtime."""
+    """Encode a message."""
     parts = [number(1, data.kind)]
     if data.data is not None:
         parts.append(blob(2, data.data))
@@ -60,6 +65,15 @@ def encode(data: Data) -> bytes:
     if data.fanout is not None:
         parts.append(number(6, data.fanout))
     return b"".join(parts)
+
+
+def write(message: bytes, links: Iterable[dagpb.Link], sink: Sink) -> dagpb.Link:
+    """Give a node with this encoded message to `sink`, and return a link to it."""
+    node = dagpb.PBNode(tuple(links), message)
+    data = dagpb.encode(node)
+    cid = CID.of(data, DAG_PB)
+    sink(Block(cid, data))
+    return dagpb.Link(cid, "", len(data) + sum(link.tsize for link in node.links))
 
 
 def decode(message: bytes) -> Data:
@@ -80,16 +94,7 @@ def decode(message: bytes) -> Data:
         kind = Kind(numbers[1])
     except (KeyError, ValueError):
         raise InvalidBlock("UnixFS node has an unknown type") from None
-    return Data(
-        kind,
-        blobs.get(2),
-        numbers.get(3),
-        tuple(sizes),
-        numbers.get(5),
-        numbers.get(6),
-        numbers.get(7),
-        _mtime(blobs[8]) if 8 in blobs else None,
-    )
+    return Data(kind, blobs.get(2), numbers.get(3), tuple(sizes), numbers.get(5), numbers.get(6))
 
 
 def _packed(value: bytes) -> list[int]:
@@ -98,16 +103,6 @@ def _packed(value: bytes) -> list[int]:
         size, at = varint.decode_protobuf(value, at)
         sizes.append(size)
     return sizes
-
-
-def _mtime(message: bytes) -> tuple[int, int]:
-    seconds = nanoseconds = 0
-    for field, _, value in fields(message):
-        if field == 1 and isinstance(value, int):
-            seconds = value - (1 << 64) if value >> 63 else value
-        elif field == 2 and isinstance(value, int):
-            nanoseconds = value
-    return seconds, nanoseconds
 
 
 @dataclass(frozen=True, slots=True)

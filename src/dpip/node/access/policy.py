@@ -175,7 +175,7 @@ class Policy:
                 return partial(self._access.file, self._rules.guard_files(OWN_INDEX, by_caller))
             case Access.BLOCKS:
                 blocks = BlockAccessControl(self._access, full=full, public=public).answer
-                return self._rules.guard_gateway(blocks, self._access.clear_block_caches)
+                return self._rules.guard_gateway(blocks)
             case Access.ADMIN:
                 return for_admin
 

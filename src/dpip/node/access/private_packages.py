@@ -23,7 +23,6 @@ from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, Reader
 from dpip.client.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
-from dpip.ipfs.gateway import requested_path
 from dpip.node.access.access_control import CROSS_SITE, Readers
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
@@ -52,8 +51,6 @@ class PackageAccess:
         self.index = index
         self.tokens: Sequence[Callable[[str], bool]] = ()
         """Who knows valid tokens besides the owner's."""
-        self.block_caches: list[Callable[[], None]] = []
-        """Each clears one cache; see `clear_block_caches`."""
         self.readers = Readers(
             settings.private_readers, self._is_token, partial(has_session, owner)
         )
@@ -71,11 +68,6 @@ class PackageAccess:
     def is_admitted(self, request: Request) -> bool:
         """Return whether a request may have any package at all; see `cache/sharing.py`."""
         return not self.index.is_restricted() or self.readers.is_allowed(request)
-
-    def clear_block_caches(self) -> None:
-        """Forget cached answers about blocks, because more of them are private or blocked now."""
-        for forget in self.block_caches:
-            forget()
 
     async def file(self, serve: FileHandler, request: Request, key: str, filename: str) -> Response:
         """Have `serve` send a file. For everybody but readers, private files do not exist."""
@@ -129,19 +121,15 @@ class BlockAccessControl:
         self._private_files = access.index.private_files
         self._full = full
         self._public = public
-        self._stamp = 0
 
     async def answer(self, request: Request) -> Response:
         """Answer one request."""
         if not self._private_files:
             return await self._full(request)
         await asyncio.to_thread(self._private_files.scan_blocks)
-        if self._stamp != self._private_files.version:
-            self._stamp = self._private_files.version
-            self._access.clear_block_caches()
         if not self._access.readers.is_allowed(request):
             return await self._public(request)
-        is_public = await asyncio.to_thread(self._leads_to_public, requested_path(request))
+        is_public = await asyncio.to_thread(self._leads_to_public, request["path"])
         response = await self._full(request)
         return response if is_public else without_sharing(response)
 
