@@ -248,7 +248,7 @@ class Candidates:
             if isinstance(found, Dependencies):
                 return self._accept(number, found, file)
             failures.append(found)
-            if found.cause == "invalid":
+            if found.cause in {"invalid", "build-failed"}:
                 break  # Other files of the release have the same error.
         # The error of the best file is reported: the others were only tried in its place.
         reason = Unusable(self.name, "metadata", failures[0].detail or failures[0].cause)
