@@ -21,6 +21,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
+from dpip.client.command_files import ToolCommand
 from dpip.client.project_indexes import extra_indexes
 
 pytestmark = pytest.mark.process
@@ -194,7 +195,7 @@ def test_plain_uv_gets_a_listed_index_from_the_node(user: Path) -> None:
         assert dpip("config", "set", "public_hosts", f"pypi,{second.origin}").returncode == 0
         assert dpip("setup").returncode == 0
         # The index is named in uv's settings, but the user has not chosen it for any package.
-        named = extra_indexes(["uv", "sync"], Path.cwd(), os.environ)
+        named = extra_indexes(ToolCommand(["uv", "sync"], Path.cwd(), os.environ))
         assert second.url not in {index.url for index in named}
         install = ("uv", "pip", "install", "--no-cache", "--index-url", second.url, "lamp")
         for target in ("first", "again"):

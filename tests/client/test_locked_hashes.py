@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.client.command_files import ToolCommand
 from dpip.client.locked_hashes import LockedHashes, pins_of_command
 
 A, B, C = "a" * 64, "b" * 64, "c" * 64
@@ -68,10 +69,12 @@ def test_only_packages_from_an_index_count(
     tmp_path: Path, command: str, filename: str, text: str
 ) -> None:
     (tmp_path / filename).write_text(text)
-    locked = LockedHashes(partial(pins_of_command, command.split(), tmp_path, {}))
+    locked = LockedHashes(partial(pins_of_command, ToolCommand(command.split(), tmp_path, {})))
     assert (locked.of("desk-lamp"), locked.of("bulb")) == ({A, B}, set())
 
 
 def test_a_lock_file_that_the_command_does_not_read_allows_nothing(tmp_path: Path) -> None:
     (tmp_path / "uv.lock").write_text(UV_LOCK)
-    assert not list(pins_of_command(["uv", "pip", "install", "desk-lamp==1.0"], tmp_path, {}))
+    assert not list(
+        pins_of_command(ToolCommand(["uv", "pip", "install", "desk-lamp==1.0"], tmp_path, {}))
+    )

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.client.command_files import ToolCommand
 from dpip.client.named_files import NamedFile, NamedFiles, named_files
 
 URL = "https://forge.example/lamp-1.0+cpu-py3-none-any.whl"
@@ -89,14 +90,14 @@ def test_what_a_command_says_about_a_url(name: str, tmp_path: Path) -> None:
     command, files, expected = CASES[name]
     for filename, text in files.items():
         (tmp_path / filename).write_text(text)
-    found = named_files(command.split(), tmp_path, {})
+    found = named_files(ToolCommand(command.split(), tmp_path, {}))
     assert found.get(URL.replace("+", "%2B")) == expected
     assert found.origins == ({"https://forge.example"} if expected else set())
 
 
 def test_any_url_after_a_name_is_an_archive_but_no_repository(tmp_path: Path) -> None:
     command = ["pip", "install", f"lamp @ {TAG}", "desk @ git+https://git.example/desk"]
-    found = named_files(command, tmp_path, {})
+    found = named_files(ToolCommand(command, tmp_path, {}))
     assert (found.get(TAG), found.origins) == (UNHASHED, {"https://forge.example"})
 
 
@@ -122,5 +123,5 @@ def test_a_hostile_text_is_read_in_linear_time(name: str, tmp_path: Path) -> Non
     (tmp_path / "pyproject.toml").touch()
     (tmp_path / filename).write_text(start + repeated * 30_000)
     began = time.process_time()
-    named_files(command.split(), tmp_path, {})
+    named_files(ToolCommand(command.split(), tmp_path, {}))
     assert time.process_time() - began < 2

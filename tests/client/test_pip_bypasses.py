@@ -13,6 +13,7 @@ import pytest
 from dpip.base.http.pip_config import run_pip
 from dpip.base.system.places import PIP_FILE
 from dpip.client import pip_bypasses
+from dpip.client.command_files import ToolCommand
 from dpip.client.pip_bypasses import BYPASSES, SAFE, first_unknown, unsafe_options
 
 
@@ -33,7 +34,7 @@ def found(line: str) -> list[str]:
     words, environ = shlex.split(line), {"PIP_CONFIG_FILE": "empty.conf"}
     while re.match(r"\w+=", words[0]):
         name, _, environ[name] = words.pop(0).partition("=")
-    return [option.name for option in unsafe_options(words, Path.cwd(), environ)]
+    return [option.name for option in unsafe_options(ToolCommand(words, Path.cwd(), environ))]
 
 
 @pytest.mark.parametrize(
@@ -99,7 +100,8 @@ def test_an_unknown_variable_counts_only_if_pip_has_such_an_option(
     environ = {**os.environ, "PIP_AUDIT_FORMAT": "json", "PIP_RETRIES": "1"}
 
     def unknown() -> str | None:
-        option = first_unknown(unsafe_options(command, Path.cwd(), environ), command, environ)
+        pip = ToolCommand(command, Path.cwd(), environ)
+        option = first_unknown(unsafe_options(pip), pip)
         return option and option.shown
 
     assert unknown() is None

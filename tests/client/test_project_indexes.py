@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.client.command_files import ToolCommand
 from dpip.client.project_indexes import extra_indexes
 
 INDEX = "https://index.example/simple/"
@@ -14,7 +15,7 @@ INDEX = "https://index.example/simple/"
 
 def found(command: str, folder: Path) -> list[str]:
     environ = {"PIP_CONFIG_FILE": os.devnull, "XDG_CONFIG_HOME": str(folder)}
-    return [index.url for index in extra_indexes(command.split(), folder, environ)]
+    return [index.url for index in extra_indexes(ToolCommand(command.split(), folder, environ))]
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.transport import Request, Transport
 from dpip.base.http.urls import index_root
+from dpip.client.command_files import ToolCommand
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.client.project_indexes import NamedIndex, extra_indexes
 from dpip.home import Home
@@ -211,7 +212,7 @@ def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> N
     )
     command = ["pip", "install", "-r", "outer.txt", "--index-url=https://known.invalid/simple"]
     environ = {"UV_INDEX": "a=https://me:x@A.invalid:443/", "PIP_CONFIG_FILE": os.devnull}
-    assert extra_indexes(command, tmp_path, environ) == [
+    assert extra_indexes(ToolCommand(command, tmp_path, environ)) == [
         NamedIndex("https://a.invalid/", for_all_names=True, read_by="uv"),
         NamedIndex("https://known.invalid/simple/"),
         NamedIndex("https://inner.invalid/simple/", for_all_names=True),
@@ -241,7 +242,7 @@ def test_indexes_are_found_however_the_command_names_them(
     (tmp_path / "space/member").mkdir(parents=True)
     (tmp_path / "space/member/pyproject.toml").write_text("[project]")
     (tmp_path / "space/pyproject.toml").write_text(f"[tool.uv.workspace]\n[[tool.uv.index]]\n{row}")
-    found = extra_indexes(command, tmp_path, {"PIP_CONFIG_FILE": os.devnull})
+    found = extra_indexes(ToolCommand(command, tmp_path, {"PIP_CONFIG_FILE": os.devnull}))
     assert {(each.url, each.for_all_names) for each in found} == {("https://other.invalid/", True)}
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.client.command_files import ToolCommand
 from dpip.client.processes import package_tool
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import (
@@ -22,7 +23,7 @@ from dpip.client.tool_settings import (
 
 def found(folder: Path, *command: str, **environ: str) -> ToolSettings:
     alone = {"PIP_CONFIG_FILE": os.devnull, "UV_CONFIG_FILE": str(folder / "uv.toml")}
-    return tool_settings(command, folder, alone | environ)
+    return tool_settings(ToolCommand(command, folder, alone | environ))
 
 
 def test_trusted_hosts_and_client_certificates_belong_to_one_tool(tmp_path: Path) -> None:
@@ -57,7 +58,7 @@ def test_unsupported_proxies(tmp_path: Path, proxy: str, scheme: str) -> None:
 @pytest.mark.parametrize("option", [("--cert", "a b.pem"), ("--cert=a b.pem",)])
 def test_the_cert_option_becomes_a_variable(option: tuple[str, ...]) -> None:
     command = ["pip", "install", *option, "six"]
-    assert has_own_certificates(command, {})
+    assert has_own_certificates(ToolCommand(command, Path.cwd(), {}))
     assert without_cert_option(command) == (["pip", "install", "six"], {"PIP_CERT": "a b.pem"})
 
 
@@ -110,7 +111,7 @@ def test_proxies_in_the_files_of_tools(tmp_path: Path, command: str, file: str |
     (tmp_path / "pyproject.toml").write_text("[tool.uv]\nhttps-proxy = 'http://p.invalid'\n")
     (tmp_path / "other.toml").write_text("http-proxy = 'http://p.invalid'\n")
     (tmp_path / ".env").write_text("A=b\nexport HTTPS_PROXY=http://p.invalid\n")
-    found = own_proxy(command.split(), tmp_path, {})
+    found = own_proxy(ToolCommand(command.split(), tmp_path, {}))
     assert (found and Path(found[1]).name) == file
 
 
@@ -147,7 +148,7 @@ def test_a_proxy_is_found_wherever_uv_may_read_one(
     }.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
-    found = own_proxy(shlex.split(command), tmp_path, variables)
+    found = own_proxy(ToolCommand(shlex.split(command), tmp_path, variables))
     assert (found and found[1]) in ({place, tmp_path / place} if place else {None})
 
 
@@ -165,10 +166,14 @@ def test_each_kind_of_difference_has_one_printable_line() -> None:
 
 def test_uv_sync_gets_fewer_connections_unless_the_user_has_chosen(tmp_path: Path) -> None:
     sync, environ = ("uv", "sync"), {"UV_CONFIG_FILE": str(tmp_path / "uv.toml")}
-    assert not fewer_downloads(sync, tmp_path, environ), "without a lock, uv resolves"
+    assert not fewer_downloads(ToolCommand(sync, tmp_path, environ)), "without a lock, uv resolves"
     (tmp_path / "uv.lock").touch()
-    assert fewer_downloads(sync, tmp_path, environ) == {"UV_CONCURRENT_DOWNLOADS": "16"}
-    assert not fewer_downloads(("uv", "run", "sync"), tmp_path, environ)
-    assert not fewer_downloads(sync, tmp_path, environ | {"UV_CONCURRENT_DOWNLOADS": "1"})
+    assert fewer_downloads(ToolCommand(sync, tmp_path, environ)) == {
+        "UV_CONCURRENT_DOWNLOADS": "16"
+    }
+    assert not fewer_downloads(ToolCommand(("uv", "run", "sync"), tmp_path, environ))
+    assert not fewer_downloads(
+        ToolCommand(sync, tmp_path, environ | {"UV_CONCURRENT_DOWNLOADS": "1"})
+    )
     (tmp_path / "uv.toml").write_text("concurrent-downloads = 1\n")
-    assert not fewer_downloads(sync, tmp_path, environ)
+    assert not fewer_downloads(ToolCommand(sync, tmp_path, environ))

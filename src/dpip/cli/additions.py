@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Collection
 
+    from dpip.client.command_files import ToolCommand
     from dpip.client.node_link import NodeLink
     from dpip.settings import Settings
 
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 class ToolRun(NamedTuple):
     """A package tool that is about to run through the node."""
 
-    command: Sequence[str]
+    command: ToolCommand
     settings: Settings
     link: NodeLink
     has_rules: bool

@@ -1,16 +1,23 @@
-"""The files that a command line of pip, uv or another tool names: requirements, scripts, locks."""
+"""A command of pip, uv or another tool, and the files it names: requirements, scripts, locks."""
 
 from __future__ import annotations
 
 import os
 import re
 from contextlib import suppress
+from functools import cached_property
 from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.resolver.project_files import ProjectFiles, format_of, hashes_in
+from dpip.client.processes import package_tool
+from dpip.resolver.project_files import (
+    ProjectFiles,
+    TomlDocument,
+    format_of,
+    script_metadata,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -43,6 +50,45 @@ class CommandFiles:
         self.scripts: list[Path] = []
 
 
+class ToolCommand:
+    """A command line, with the folder and the variables with which it is about to run."""
+
+    def __init__(self, words: Sequence[str], folder: Path, environ: Mapping[str, str]) -> None:
+        self.words, self.folder, self.environ = words, folder, environ
+        self.program = Path(words[0]).stem if words else ""
+        self.tool = package_tool(words)
+        self.project = _project_folder(words, folder)
+
+    @cached_property
+    def files(self) -> CommandFiles:
+        """Its files, as they were when this was first used."""
+        return read_files(self.words, self.folder, self.environ)
+
+    def values(self, *options: str) -> list[str]:
+        """Return the values of options, see `option_values`."""
+        return [*option_values(self.words, *options)]
+
+    def scripts(self) -> dict[Path, TomlDocument]:
+        """Return the inline metadata of its scripts, as far as that is valid."""
+        documents = {}
+        for path in self.files.scripts:
+            with suppress(UsageError):
+                documents[path] = script_metadata(read_text(path), path.name)
+        return documents
+
+    def project_text(self, name: str) -> str:
+        """Return the text of the nearest file of a name in or above its project, or ""."""
+        paths = (parent / name for parent in (self.project, *self.project.parents))
+        return next(map(read_text, filter(os.path.isfile, paths)), "")
+
+
+def read_text(path: Path) -> str:
+    """Return the text of a regular file; empty if it cannot be read, which its tool reports."""
+    with suppress(UsageError):
+        return ProjectFiles().text(path) if os.path.lexists(path) else ""
+    return ""
+
+
 def option_values(command: Sequence[str], *options: str) -> Iterator[str]:
     """Yield the values of options in a command. A word may be a command too, for `sh -c`."""
     for words in (command, " ".join(command).split()):
@@ -52,7 +98,7 @@ def option_values(command: Sequence[str], *options: str) -> Iterator[str]:
                 yield value
 
 
-def project_folder(command: Sequence[str], folder: Path) -> Path:
+def _project_folder(command: Sequence[str], folder: Path) -> Path:
     """Return the folder where a command looks for its project."""
     named = _PROJECT.search("\0".join(command))
     return Path(os.path.normpath(folder / named[1])) if named else folder
@@ -70,19 +116,10 @@ def project_folders(command: Sequence[str], folder: Path, environ: Mapping[str, 
     return list(dict.fromkeys(found))
 
 
-def project_texts(folder: Path, name: str) -> list[str]:
-    """Return the text of the nearest file of a name in or above a folder; none without one."""
-    paths = (parent / name for parent in (folder, *folder.parents))
-    if path := next(filter(os.path.isfile, paths), None):
-        with suppress(UsageError):
-            return [ProjectFiles().text(path)]
-    return []
-
-
 def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandFiles:
     """Read the files of a command. The tool reports those that are invalid, so this does not."""
     found = CommandFiles()
-    folders = dict.fromkeys((folder, project_folder(command, folder)))
+    folders = dict.fromkeys((folder, _project_folder(command, folder)))
     paths = dict.fromkeys(each / name for name in _names(command, environ) for each in folders)
     # Whatever is read from a pipe or from standard input would be missing for the tool.
     regular = [path for path in paths if os.path.isfile(path) and not _is_device(path)]  # noqa: PTH113
@@ -97,11 +134,6 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
                 _add_options(found, path, files, folder, environ)
         found.texts += files.texts.values()
     return found
-
-
-def hashes_in_locks(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> set[str]:
-    """Return the SHA-256 hashes in the lock files and requirements files of a command."""
-    return set[str]().union(*map(hashes_in, read_files(command, folder, environ).texts))
 
 
 def _is_device(path: Path) -> bool:

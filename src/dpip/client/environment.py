@@ -32,6 +32,7 @@ from dpip.base.system.locks import try_lock
 from dpip.base.system.processes import is_in_foreground
 from dpip.base.system.programs import as_in_shell, find_program
 from dpip.client.certificates import DAY, HostCertificates, certificate_for, trusted
+from dpip.client.command_files import ToolCommand
 from dpip.client.proxy import OtherHosts, ProxiedIndexes, Proxy
 from dpip.client.proxy_process import serving
 from dpip.client.tool_settings import tool_settings
@@ -100,7 +101,7 @@ def through_node(
         # The proxy has the token for private packages.
         places.append(origin(node.url))
     pip = settings_on(("proxy", "cert"), environ)
-    settings = settings or tool_settings((), Path.cwd(), environ)
+    settings = settings or tool_settings(ToolCommand((), Path.cwd(), environ))
     bundles = _ca_bundles(environ, pip.get("cert"))
     # Variables that name the same file, as most do, share a copy. It is named after the first.
     copies = {own: name for name, own in reversed(bundles.items())}

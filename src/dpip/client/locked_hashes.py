@@ -13,14 +13,13 @@ import re
 import threading
 from typing import TYPE_CHECKING
 
-from dpip.client.command_files import read_files
+from dpip.client.command_files import ToolCommand, read_files
 from dpip.client.named_files import lock_texts
 from dpip.resolver.project_files import hashes_in
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-    from pathlib import Path
+    from collections.abc import Callable, Iterable, Iterator
 
     Pins = Iterable[tuple[str, Iterable[str]]]
     """Names of projects, each with some SHA-256 hashes."""
@@ -49,10 +48,11 @@ class LockedHashes:
             return self._hashes.get(project, set())
 
 
-def pins_of_command(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> Pins:
+def pins_of_command(command: ToolCommand) -> Pins:
     """Yield the pins in the requirements and the lock files of a command."""
-    files = read_files(command, folder, environ)
-    locks = lock_texts(command, folder, files)
+    # Not `command.files`: the command is running, and a script may have written them meanwhile.
+    files = read_files(command.words, command.folder, command.environ)
+    locks = lock_texts(command, files)
     for text in locks:
         yield from _in_lock(text)
     for text in files.texts:

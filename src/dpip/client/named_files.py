@@ -15,23 +15,23 @@ nothing there, with an empty group: otherwise it would read the same text again 
 
 from __future__ import annotations
 
-import os
 import re
 import threading
-from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
-from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root, origin, without_credentials
-from dpip.client.command_files import CommandFiles, project_folder, project_texts, read_files
-from dpip.client.processes import package_tool
-from dpip.resolver.project_files import ProjectFiles, hashes_in
+from dpip.client.command_files import (
+    CommandFiles,
+    ToolCommand,
+    read_text,
+)
+from dpip.resolver.project_files import hashes_in
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping
 
 MAX_LINK_PAGES = 32
 _QUOTED = r'"(https?://[^"]+)"'
@@ -153,65 +153,57 @@ def as_requested(url: str) -> str:
     return f"{index_root(url.partition('://')[0] + '://' + host)}{path}"
 
 
-def named_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> NamedFiles:
+def named_files(command: ToolCommand) -> NamedFiles:
     """Return the files in a command's arguments, requirements, scripts, project and lock files."""
-    found, files = NamedFiles(), read_files(command, folder, environ)
-    locks = lock_texts(command, folder, files)
+    found, files = NamedFiles(), command.files
+    locks = lock_texts(command, files)
     # A command that renews its lock file wants to see what is at a URL now.
-    if _RENEWS_LOCK.isdisjoint(word.partition("=")[0] for word in command):
+    if _RENEWS_LOCK.isdisjoint(word.partition("=")[0] for word in command.words):
         for text in locks:
             _add_lock(found, text)
     scripts = (
-        each for text in _texts(files.scripts) for each in re.findall(_SCRIPT_METADATA, text)
+        each for path in files.scripts for each in re.findall(_SCRIPT_METADATA, read_text(path))
     )
-    for text in (*_projects(command, folder), *scripts):
+    for text in (*_projects(command), *scripts):
         for url in _urls_in(text):
             # The lock file has the hashes that its project leaves out.
             if found.get(url) is None:
                 found.add_direct(url)
-    for text in (*command, *(text for text in files.texts if text not in locks)):
-        _add_requirements(found, text, environ)
+    for text in (*command.words, *(text for text in files.texts if text not in locks)):
+        _add_requirements(found, text, command.environ)
     return found
 
 
-def lock_texts(command: Sequence[str], folder: Path, files: CommandFiles) -> list[str]:
+def lock_texts(command: ToolCommand, files: CommandFiles) -> list[str]:
     """Return the lock files of a command: those it names, and those of its scripts and project."""
-    locks = [*files.locks, *_texts(Path(f"{path}.lock") for path in files.scripts)]
+    locks = [*files.locks, *(read_text(Path(f"{path}.lock")) for path in files.scripts)]
     if _may_read_project(command):
-        locks += project_texts(project_folder(command, folder), "uv.lock")
-    return locks
+        locks.append(command.project_text("uv.lock"))
+    return [text for text in locks if text]
 
 
-def _may_read_project(command: Sequence[str]) -> bool:
+def _may_read_project(command: ToolCommand) -> bool:
     """Return whether a command may install from the uv.lock of its folder.
 
     The lock file of a stranger's repository must not choose the files for `uv pip install`.
     """
-    is_uv = Path(command[0]).stem == "uv"
-    if is_uv:
-        return {"pip", "tool"}.isdisjoint(command)
+    if command.program == "uv":
+        return {"pip", "tool"}.isdisjoint(command.words)
     # A program such as make may run `uv sync`.
-    return not package_tool(command)
+    return not command.tool
 
 
-def _projects(command: Sequence[str], folder: Path) -> Iterator[str]:
+def _projects(command: ToolCommand) -> Iterator[str]:
     """Yield the texts of the projects that a command may install."""
     name = "pyproject.toml" if _may_read_project(command) else ""
-    if name := name or _PROJECT_FILES.get(package_tool(command), ""):
-        yield from project_texts(project_folder(command, folder), name)
+    if name := name or _PROJECT_FILES.get(command.tool, ""):
+        yield command.project_text(name)
     # As in `pip install -e .[test]` and `uv pip install -r pyproject.toml`.
-    for word in command[1:]:
+    for word in command.words[1:]:
         if word.endswith("pyproject.toml"):
-            yield from _texts([folder / word])
+            yield read_text(command.folder / word)
         elif word.startswith((".", "/")):
-            yield from _texts([folder / word.partition("[")[0] / "pyproject.toml"])
-
-
-def _texts(paths: Iterable[Path]) -> Iterator[str]:
-    for path in filter(os.path.isfile, paths):
-        # The tool reports a file that it cannot read.
-        with suppress(UsageError):
-            yield ProjectFiles().text(path)
+            yield read_text(command.folder / word.partition("[")[0] / "pyproject.toml")
 
 
 def _add_lock(found: NamedFiles, text: str) -> None:

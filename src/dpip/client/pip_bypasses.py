@@ -32,7 +32,7 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program
 from dpip.base.system.programs import find_program
-from dpip.client.command_files import option_values, read_files
+from dpip.client.command_files import ToolCommand, option_values
 from dpip.client.processes import package_tool
 
 if TYPE_CHECKING:
@@ -88,12 +88,10 @@ class PipOption(NamedTuple):
     is_argument: bool = False
 
 
-def unsafe_options(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> list[PipOption]:
+def unsafe_options(command: ToolCommand) -> list[PipOption]:
     """Return the options that a pip of this command would get, except those known to be safe."""
-    pips = list(_pip_commands(command))
-    if Path(command[0]).stem == "uv" and "run" not in command and not pips:
+    pips = list(_pip_commands(command.words))
+    if command.program == "uv" and "run" not in command.words and not pips:
         # uv reads nothing of this.
         return []
     found = [
@@ -102,28 +100,24 @@ def unsafe_options(
         if not _is_local(arguments)
         for option in _in_arguments(arguments)
     ]
-    found += _in_settings(pips, folder, environ)
+    found += _in_settings(pips, command)
     # These files include those that others name with -r. Options are on lines that begin with a
     # dash, up to any comment.
-    texts = read_files(command, folder, environ).texts if pips else ()
-    for text in texts:
+    for text in command.files.texts if pips else ():
         for line in re.findall(r"(?m)^[ \t]*(-[^#\n]*)", text):
             names = re.findall(r"(?<!\S)--([\w-]+)", line)
             found += [PipOption(name, f"--{name} in a requirements file") for name in names]
     return [option for option in found if option.name not in SAFE]
 
 
-def first_unknown(
-    options: Sequence[PipOption], command: Sequence[str], environ: Mapping[str, str]
-) -> PipOption | None:
+def first_unknown(options: Sequence[PipOption], command: ToolCommand) -> PipOption | None:
     """Return the first of these options that pip may obey. Raises PipMissing."""
     # An argument is certainly meant for pip.
     if argument := next((option for option in options if option.is_argument), None):
         return argument
     # Other programs have variables such as PIP_VERSION, so only pip can tell which are its own.
-    pythons = (
-        python for arguments in _pip_commands(command) for python in _pythons(arguments, environ)
-    )
+    pips, environ = _pip_commands(command.words), command.environ
+    pythons = (python for arguments in pips for python in _pythons(arguments, environ))
     python = next(filter(Path.is_file, pythons), None) or environment_python(environ)
     names = option_names(python, environ)
     return next((option for option in options if option.name in names), None)
@@ -211,13 +205,12 @@ def _in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
             yield PipOption(name, shown, is_argument=True)
 
 
-def _in_settings(
-    pips: Sequence[Sequence[str]], folder: Path, environ: Mapping[str, str]
-) -> list[PipOption]:
+def _in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) -> list[PipOption]:
     """Return the options in pip's configuration files and variables."""
+    environ = command.environ
     pythons = [python for arguments in pips for python in _pythons(arguments, environ)]
     # Any other command may start the pip of the project.
-    environments = [*map(environment_of, pythons)] or [folder / ".venv"]
+    environments = [*map(environment_of, pythons)] or [command.folder / ".venv"]
     own_files = [environment / PIP_FILE for environment in environments]
     # With this option pip ignores its variables, including the PIP_PROXY that dpip sets.
     is_isolated = any("--isolated" in arguments for arguments in pips)

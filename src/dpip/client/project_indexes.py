@@ -13,21 +13,22 @@ from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import settings_on
 from dpip.base.http.urls import index_root
 from dpip.base.system.places import pdm_configuration, uv_configuration
-from dpip.client.command_files import option_values, project_folder, project_texts, read_files
+from dpip.client.command_files import (
+    ToolCommand,
+    read_text,
+)
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.client.processes import may_start
 from dpip.resolver.project_files import (
     TABLES,
-    ProjectFiles,
     TomlDocument,
     declared_indexes,
     indexes_in,
     login_of,
-    script_metadata,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Mapping
 
 
 MAX_INDEXES = 32
@@ -59,15 +60,13 @@ class NamedIndex(NamedTuple):
     """The tool in whose variables or configuration it was found."""
 
 
-def extra_indexes(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> list[NamedIndex]:
-    """Return the indexes that a command may use in a folder.
+def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
+    """Return the indexes that a command may use.
 
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
     found: dict[NamedIndex, NamedIndex] = {}
-    for index in _configured(command, folder, environ):
+    for index in _configured(command):
         if index.name.startswith(PROXIED_INDEX):
             # The user has not chosen it, so it is no reason to ask it for a private name.
             continue
@@ -78,13 +77,13 @@ def extra_indexes(
     return list(found.values())[:MAX_INDEXES]
 
 
-def find_links(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[str]:
+def find_links(command: ToolCommand) -> list[str]:
     """Return the URLs of the pages with links that a command may use besides its indexes."""
+    environ = command.environ
     texts = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
-    texts += [*option_values(command, "-f", "--find-links")]
-    texts += read_files(command, folder, environ).find_links
+    texts += command.values("-f", "--find-links") + command.files.find_links
     sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
-    for document in uv_documents(folder, environ).values():
+    for document in uv_documents(command.folder, environ).values():
         sections += [document, table(document, "pip")]
         flat = (row for row in rows(document, "index") if row.get("format") == "flat")
         texts += [str(row.get("url")) for row in flat]
@@ -130,31 +129,27 @@ def logins_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, t
     return logins
 
 
-def _configured(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> Iterator[NamedIndex]:
-    yield from user_indexes(folder, environ)
-    project = project_folder(command, folder)
-    yield from project_indexes(project)
-    if may_start("pdm", command):
-        for source in pdm_sources(project, environ):
+def _configured(command: ToolCommand) -> Iterator[NamedIndex]:
+    yield from user_indexes(command.folder, command.environ)
+    yield from project_indexes(command.project)
+    if may_start("pdm", command.words):
+        for source in pdm_sources(command.project, command.environ):
             yield NamedIndex(str(source.get("url")), "pdm", not source.get("include_packages"))
-    for option, value in _OPTION.findall(" ".join(command)):
+    for option, value in _OPTION.findall(" ".join(command.words)):
         for url in _URL.findall(value):
             yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)
-    files = read_files(command, folder, environ)
-    yield from (NamedIndex(url, for_all_names=True) for url in files.index_urls)
-    for path in files.scripts:
-        with suppress(UsageError):
-            yield from _in_script(script_metadata(ProjectFiles().text(path), path.name))
-    for text in (*files.locks, *project_texts(project, "uv.lock")):
+    yield from (NamedIndex(url, for_all_names=True) for url in command.files.index_urls)
+    for script in command.scripts().values():
+        yield from _in_script(script)
+    for text in filter(None, (*command.files.locks, command.project_text("uv.lock"))):
         yield from (NamedIndex(url, file_origin=origin) for url, origin in indexes_in(text))
 
 
 def _in_script(document: TomlDocument) -> Iterator[NamedIndex]:
-    yield from _declared(document, "pyproject.toml")
-    settings = " ".join(str(document.find("tool", "uv", key)) for key in _PIP_OPTIONS)
-    yield from (NamedIndex(url, "uv", for_all_names=True) for url in _URL.findall(settings))
+    with suppress(UsageError):
+        yield from _declared(document, "pyproject.toml")
+        settings = " ".join(str(document.find("tool", "uv", key)) for key in _PIP_OPTIONS)
+        yield from (NamedIndex(url, "uv", for_all_names=True) for url in _URL.findall(settings))
 
 
 def _declared(document: TomlDocument, kind: str) -> Iterator[NamedIndex]:
@@ -206,21 +201,14 @@ def uv_table(folder: Path) -> dict[str, Any]:
 
 def read_toml(path: Path) -> dict[str, Any]:
     """Return the contents of a TOML file, not to be changed; empty if it cannot be read."""
-    return document.data if (document := _parsed(_text(path))) else {}
+    return document.data if (document := _parsed(read_text(path))) else {}
 
 
 def _tool_document(path: Path) -> TomlDocument | None:
     """Return a TOML file, unless it is invalid or certain to have no settings of a package tool."""
-    text = _text(path)
+    text = read_text(path)
     # Loading the parser takes longer than reading all files of a command.
     return None if path.name == "pyproject.toml" and not _TOOL_KEY.search(text) else _parsed(text)
-
-
-def _text(path: Path) -> str:
-    # The tools report unreadable and invalid files themselves.
-    with suppress(UsageError):
-        return ProjectFiles().text(path) if os.path.lexists(path) else ""
-    return ""
 
 
 @lru_cache(16)

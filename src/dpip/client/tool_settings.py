@@ -14,13 +14,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
 
-from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import connection_settings, settings_on
 from dpip.base.system.places import poetry_folder
-from dpip.client.command_files import option_values, project_folder, read_files
-from dpip.client.processes import may_start, package_tool
+from dpip.client.command_files import (
+    ToolCommand,
+    option_values,
+    read_text,
+)
+from dpip.client.processes import may_start
 from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents, uv_table
-from dpip.resolver.project_files import ProjectFiles, script_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -60,49 +62,47 @@ class ToolSettings(NamedTuple):
         return next((scheme for scheme in schemes if scheme != "http"), "")
 
 
-def tool_settings(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> ToolSettings:
+def tool_settings(command: ToolCommand) -> ToolSettings:
     """Return the settings in a command's options and files, in variables and in configuration."""
+    folder, environ = command.folder, command.environ
     pip = connection_settings(environ)
     pip = pip._replace(no_proxy=f"{pip.no_proxy},{_LOOPBACK}")
     common = pip._replace(client_certificate="", trusted_hosts=())
-    trusted = [*option_values(command, "--trusted-host")]
-    pip = pip.trusting([*trusted, *read_files(command, folder, environ).trusted_hosts])
-    if path := next(option_values(command, "--client-cert"), ""):
-        pip = pip._replace(client_certificate=_path(folder, path))
-    trusted += option_values(command, "--allow-insecure-host")
+    trusted = command.values("--trusted-host")
+    pip = pip.trusting([*trusted, *command.files.trusted_hosts])
+    if paths := command.values("--client-cert"):
+        pip = pip._replace(client_certificate=_path(folder, paths[0]))
+    trusted += command.values("--allow-insecure-host")
     trusted += environ.get("UV_INSECURE_HOST", "").split()
     for document in uv_documents(folder, environ).values():
         if isinstance(hosts := document.get("allow-insecure-host"), list):
             trusted += map(str, hosts)
     uv = common.trusting(_hosts(trusted))
     uv = uv._replace(client_certificate=_path(folder, environ.get("SSL_CLIENT_CERT", "")))
-    return ToolSettings(common, {"pip": pip, "uv": uv}, max(_timeouts(command, environ), default=0))
+    return ToolSettings(common, {"pip": pip, "uv": uv}, max(_timeouts(command), default=0))
 
 
-def has_own_certificates(command: Sequence[str], environ: Mapping[str, str]) -> bool:
+def has_own_certificates(command: ToolCommand) -> bool:
     """Return whether a tool has certificates with which the node cannot connect in its place."""
-    if any(option_values(command, "--cert")):
+    if command.values("--cert"):
         return True
-    if any(name.startswith("POETRY_CERTIFICATES_") for name in environ):
+    if any(name.startswith("POETRY_CERTIFICATES_") for name in command.environ):
         return True
-    tools = {Path(word).stem for word in command[:3]}
+    tools = {Path(word).stem for word in command.words[:3]}
     if "poetry" in tools:
-        return bool(table(read_toml(poetry_folder(environ) / "auth.toml"), "certificates"))
-    sources = pdm_sources(Path.cwd(), environ) if "pdm" in tools else ()
+        return bool(table(read_toml(poetry_folder(command.environ) / "auth.toml"), "certificates"))
+    sources = pdm_sources(command.folder, command.environ) if "pdm" in tools else ()
     return any({"client_cert", "ca_certs"} & source.keys() for source in sources)
 
 
-def own_proxy(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> tuple[str, Path | str] | None:
+def own_proxy(command: ToolCommand) -> tuple[str, Path | str] | None:
     """Return a tool that a command may start, and what gives it a proxy that overrides dpip's."""
-    tool, project = package_tool(command), project_folder(command, folder)
-    if tool == "pipenv" and not environ.get("PIPENV_DONT_LOAD_ENV"):
-        path = Path(environ.get("PIPENV_DOTENV_LOCATION") or project / ".env")
-        with contextlib.suppress(UsageError):
-            if re.search(_PROXY_VARIABLE, ProjectFiles().text(path)):
-                return tool, path
-    if not may_start("uv", command):
+    folder, environ = command.folder, command.environ
+    if command.tool == "pipenv" and not environ.get("PIPENV_DONT_LOAD_ENV"):
+        path = Path(environ.get("PIPENV_DOTENV_LOCATION") or command.project / ".env")
+        if re.search(_PROXY_VARIABLE, read_text(path)):
+            return "pipenv", path
+    if not may_start("uv", command.words):
         return None
     own = _words_of_uv(command)
     names = [word.partition("=")[0] for word in own if word.startswith("--")]
@@ -111,14 +111,12 @@ def own_proxy(
         return "uv", name
     # An option among the other words may be for uv or not, as in `uv run mypy --config-file a`.
     documents = settings_of_uv(own, folder, environ)
-    documents |= settings_of_uv(command, folder, environ)
-    documents |= settings_in_scripts(command, folder, environ)
+    documents |= settings_of_uv(command.words, folder, environ)
+    documents |= settings_in_scripts(command)
     return next((("uv", path) for path, each in documents.items() if _names_proxy(each)), None)
 
 
-def fewer_downloads(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> dict[str, str]:
+def fewer_downloads(command: ToolCommand) -> dict[str, str]:
     """Return the variable that limits the downloads of `uv sync`, unless the user has a limit.
 
     uv reaches an index over one connection, with HTTP/2. Through the proxy it would open fifty, and
@@ -126,10 +124,12 @@ def fewer_downloads(
     """
     own = _words_of_uv(command)
     # To resolve, uv needs many small pages, and those do gain from more connections.
-    if "sync" not in own or not (project_folder(command, folder) / "uv.lock").exists():
+    if "sync" not in own or not (command.project / "uv.lock").exists():
         return {}
-    documents = settings_of_uv(own, folder, environ).values()
-    if _UV_DOWNLOADS in environ or any("concurrent-downloads" in each for each in documents):
+    documents = settings_of_uv(own, command.folder, command.environ).values()
+    if _UV_DOWNLOADS in command.environ or any(
+        "concurrent-downloads" in each for each in documents
+    ):
         return {}
     return {_UV_DOWNLOADS: str(UV_SYNC_DOWNLOADS)}
 
@@ -148,13 +148,13 @@ def _is_about_proxy(name: str) -> bool:
     return "proxy" in name.lower() and "index" not in name.lower()
 
 
-def _words_of_uv(command: Sequence[str]) -> list[str]:
+def _words_of_uv(command: ToolCommand) -> list[str]:
     """Return the words that are certainly for uv, and not for a program that it runs."""
-    if package_tool(command) != "uv":
+    if command.tool != "uv":
         return []
-    is_uvx = Path(command[0]).stem == "uvx"
-    end = 1 if is_uvx else command.index("run") + 1 if "run" in command else len(command)
-    return [*command[:end], *takewhile(lambda word: word.startswith("-"), command[end:])]
+    words, is_uvx = command.words, command.program == "uvx"
+    end = 1 if is_uvx else words.index("run") + 1 if "run" in words else len(words)
+    return [*words[:end], *takewhile(lambda word: word.startswith("-"), words[end:])]
 
 
 def settings_of_uv(
@@ -179,16 +179,9 @@ def settings_of_uv(
     return uv_documents(project, environ)
 
 
-def settings_in_scripts(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> dict[Path, dict[str, Any]]:
+def settings_in_scripts(command: ToolCommand) -> dict[Path, dict[str, Any]]:
     """Return the settings for uv in the inline metadata of a command's scripts."""
-    documents = {}
-    for path in read_files(command, folder, environ).scripts:
-        with contextlib.suppress(UsageError):
-            metadata = script_metadata(ProjectFiles().text(path), path.name)
-            documents[path] = table(metadata.data, "tool", "uv")
-    return documents
+    return {path: table(each.data, "tool", "uv") for path, each in command.scripts().items()}
 
 
 def without_cert_option(command: Sequence[str]) -> tuple[list[str], dict[str, str]]:
@@ -220,8 +213,8 @@ def _path(folder: Path, path: str) -> str:
     return path and str(folder / Path(path).expanduser())
 
 
-def _timeouts(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[float]:
-    pip = settings_on(["timeout"], environ)
-    texts = [*map(environ.get, _TIMEOUTS), pip.get("timeout"), pip.get("default-timeout")]
-    texts += [*option_values(command, "--timeout"), *option_values(command, "--default-timeout")]
+def _timeouts(command: ToolCommand) -> Iterator[float]:
+    pip = settings_on(["timeout"], command.environ)
+    texts = [*map(command.environ.get, _TIMEOUTS), pip.get("timeout"), pip.get("default-timeout")]
+    texts += command.values("--timeout", "--default-timeout")
     return (float(text) for text in texts if text and re.fullmatch(r"\d{1,9}(\.\d*)?", text))

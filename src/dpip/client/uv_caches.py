@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.system.programs import find_program
-from dpip.client.command_files import option_values, project_folders
+from dpip.client.command_files import ToolCommand, project_folders
 from dpip.client.tool_settings import settings_in_scripts, settings_of_uv
 from dpip.home import Home
 
@@ -33,19 +33,18 @@ class KnownCache(NamedTuple):
     uv: str
 
 
-def caches_of_command(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> list[KnownCache]:
-    """Return the caches that a uv may use which this command starts in `folder`."""
+def caches_of_command(command: ToolCommand) -> list[KnownCache]:
+    """Return the caches that a uv may use which this command starts."""
+    words, folder, environ = command.words, command.folder, command.environ
     # The variable may be a word too, as in `env UV_CACHE_DIR=cache uv sync`.
-    names = [each.strip("'\";") for each in option_values(command, "--cache-dir", VARIABLE)]
-    names += [f"{each}/uv" for each in option_values(command, "XDG_CACHE_HOME")]
-    scripts = settings_in_scripts(command, folder, environ).values()
+    names = [each.strip("'\";") for each in command.values("--cache-dir", VARIABLE)]
+    names += [f"{each}/uv" for each in command.values("XDG_CACHE_HOME")]
+    scripts = settings_in_scripts(command).values()
     names += [str(each["cache-dir"]) for each in scripts if "cache-dir" in each]
     # A script may run uv a second time, without that option. So the usual cache counts as well.
     if environ.get("UV_NO_CACHE", "").lower() not in {"1", "true"}:
-        names.append(environ.get(VARIABLE) or _configured(command, folder, environ))
-    bases = project_folders(command, folder, environ)
+        names.append(environ.get(VARIABLE) or _configured(words, folder, environ))
+    bases = project_folders(words, folder, environ)
     return _with_uv((base / os.path.expanduser(name) for name in names for base in bases), environ)  # noqa: PTH111
 
 

@@ -19,6 +19,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
+from dpip.client.command_files import ToolCommand
 from dpip.client.uv_caches import KnownCache, caches_of_command, remember_caches
 from dpip.features.guard.copies import Copy, Fault, Judgement, installed_copy
 from dpip.features.guard.environments import used_environments
@@ -321,7 +322,9 @@ def test_with_rules_dpip_still_does_the_job_itself(home: Path) -> None:
 def test_the_caches_of_a_command(tmp_path: Path) -> None:
     def folders(*words: str, **environ: str) -> list[str]:
         environ |= {"XDG_CACHE_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path / "none")}
-        return [each.folder.name for each in caches_of_command(words, tmp_path, environ)]
+        return [
+            each.folder.name for each in caches_of_command(ToolCommand(words, tmp_path, environ))
+        ]
 
     assert folders("uv", "sync") == ["cache" if sys.platform == "win32" else "uv"]
     assert folders("uv", "sync", UV_NO_CACHE="1") == []
@@ -330,7 +333,9 @@ def test_the_caches_of_a_command(tmp_path: Path) -> None:
     assert folders("env", "UV_CACHE_DIR=set", "uv", UV_CACHE_DIR="usual") == ["set", "usual"]
     (tmp_path / "job.py").write_text("# /// script\n# tool.uv.cache-dir = 'inline'\n# ///\n")
     assert folders("uv", "run", "job.py") == ["inline", "own"]
-    elsewhere = caches_of_command(["uv", "--cache-dir=c"], tmp_path, {"UV_WORKING_DIR": "app"})
+    elsewhere = caches_of_command(
+        ToolCommand(["uv", "--cache-dir=c"], tmp_path, {"UV_WORKING_DIR": "app"})
+    )
     assert tmp_path.resolve() / "app/c" in [each.folder for each in elsewhere]
     assert "set" in folders("sh", "-c", "UV_CACHE_DIR='set' uv sync")
 

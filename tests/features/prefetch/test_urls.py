@@ -15,6 +15,7 @@ from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, _tar_bytes, wheel
 
+from dpip.client.command_files import ToolCommand
 from dpip.client.named_files import named_files
 
 pytestmark = pytest.mark.process
@@ -136,7 +137,10 @@ def test_the_url_in_a_lock_file_is_prefetched(
     with Forge() as forge, node(home, "--index-url", index.url) as running:
         installers.lock(tool, running.simple, project, f"model @ {forge.model}")
         assert MODEL.filename in prefetch(home, project)["files"]
-    assert named_files([tool, "sync"], project, {}).get(forge.model) == (MODEL.sha256, True)
+    assert named_files(ToolCommand([tool, "sync"], project, {})).get(forge.model) == (
+        MODEL.sha256,
+        True,
+    )
 
 
 def test_a_page_of_links_that_redirects_is_kept(index: FixtureIndex, tmp_path: Path) -> None:

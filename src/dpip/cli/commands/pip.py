@@ -36,6 +36,7 @@ from dpip.home import Home
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
+    from dpip.client.command_files import ToolCommand
     from dpip.client.locked_hashes import LockedHashes
     from dpip.client.named_files import NamedFiles
     from dpip.client.node_link import NodeLink
@@ -159,35 +160,30 @@ def run_through_node(
     return code
 
 
-def _check_bypasses(
-    command: Sequence[str], environ: Mapping[str, str], settings: ToolSettings, loaded: Settings
-) -> None:
+def _check_bypasses(command: ToolCommand, settings: ToolSettings, loaded: Settings) -> None:
     """Raise BypassesNode or warn if the tools of a command would not use the proxy of dpip."""
     from dpip.client.tool_settings import own_proxy
 
-    _check_pip_options(command, environ, loaded)
+    _check_pip_options(command, loaded)
     # The node connects in place of the tool, which it cannot do through a socks5:// proxy, say.
     if scheme := settings.unsupported_proxy:
         raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
     # For example `https-proxy` in uv.toml, which uv prefers to the variables that dpip sets.
-    if found := own_proxy(command, Path.cwd(), environ):
+    if found := own_proxy(command):
         message = "{} bypasses the node, because {} sets a proxy".format(*found)
         _refuse_or_warn(loaded, message, "use the variable HTTPS_PROXY instead")
 
 
-def _check_pip_options(
-    command: Sequence[str], environ: Mapping[str, str], loaded: Settings
-) -> None:
+def _check_pip_options(command: ToolCommand, loaded: Settings) -> None:
     """Raise BypassesNode if pip leaves the proxy or, in a home with rules, if it may."""
     from dpip.client.pip_bypasses import BYPASSES, first_unknown, unsafe_options
-    from dpip.client.processes import package_tool
 
-    options = unsafe_options(command, Path.cwd(), environ)
+    options = unsafe_options(command)
     if found := next((option for option in options if option.name in BYPASSES), None):
         message, hint = f"{found.shown} bypasses the node", BYPASSES[found.name]
         # Nothing of this command would use the node. In a home without rules, the caller catches
         # the error and runs pip as it is.
-        if package_tool(command) == "pip":
+        if command.tool == "pip":
             raise BypassesNode(message, hint=hint)
         # The other tools of the command can still use the node.
         _refuse_or_warn(loaded, f"pip's {message}", hint)
@@ -196,7 +192,7 @@ def _check_pip_options(
     # worst that one can do is to miss the cache, which is no reason to refuse it.
     if not options or not _has_rules(loaded):
         return
-    if unknown := first_unknown(options, command, environ):
+    if unknown := first_unknown(options, command):
         raise BypassesNode(
             f"dpip does not know pip's option {unknown.shown}, which may bypass your rules",
             hint="check its spelling, or upgrade dpip",
@@ -256,7 +252,7 @@ def _has_rules(loaded: Settings) -> bool:
 
 @contextlib.contextmanager
 def environment_through_node(
-    command: Sequence[str],
+    words: Sequence[str],
     fallback: str,
     variables: Mapping[str, str],
     report: ProxyReport,
@@ -269,21 +265,22 @@ def environment_through_node(
     from dpip import settings
     from dpip.cli.additions import ToolRun
     from dpip.client import control
+    from dpip.client.command_files import ToolCommand
     from dpip.client.environment import as_activated, through_node, with_file_hosts
     from dpip.client.ipc.relay_protocol import plan_headers
     from dpip.client.named_files import named_files
-    from dpip.client.processes import package_tool
     from dpip.client.project_indexes import extra_indexes, find_links
     from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
 
     loaded = settings.load(for_node=True)
-    own = as_activated(command[0], {**os.environ, **variables})
+    own = as_activated(words[0], {**os.environ, **variables})
+    command = ToolCommand(words, Path.cwd(), own)
     try:
-        connections = tool_settings(command, Path.cwd(), own)
-        _check_bypasses(command, own, connections, loaded)
+        connections = tool_settings(command)
+        _check_bypasses(command, connections, loaded)
         link = _link_to_node(loaded)
         url = link.node.url
-        named = extra_indexes(command, Path.cwd(), own)
+        named = extra_indexes(command)
         plan = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
         _go_without_node_or_raise(loaded, error, fallback)
@@ -296,7 +293,7 @@ def environment_through_node(
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     upstream = plan["urls"][0]
     report.has_snapshots = plan["has_snapshots"]
-    has_own_tls = has_own_certificates(command, own)
+    has_own_tls = has_own_certificates(command)
     known = _indexes_of_node(url, plan["urls"], loaded)
     extra = [index for index in named if index.url not in known]
     relayed = [
@@ -307,13 +304,13 @@ def environment_through_node(
     # the rules to apply there too, the proxy takes all hosts but those that are known to be direct.
     takes_all_hosts = has_routes or (has_rules and loaded.cache_extra_indexes)
 
-    files, links = named_files(command, Path.cwd(), own), find_links(command, Path.cwd(), own)
+    files, links = named_files(command), find_links(command)
     files.add_link_pages(links)
     if files.link_pages and loaded.cache_extra_indexes and not has_own_tls:
         # Only such a page says where its files are.
         takes_all_hosts = True
     run = ToolRun(command, loaded, link, has_rules, direct)
-    access = _access_for(command, link)
+    access = _access_for(words, link)
     with contextlib.ExitStack() as stack:
         for step in command_table.steps_around_tool():
             stack.enter_context(step(run))
@@ -328,19 +325,19 @@ def environment_through_node(
             report=report,
             has_routes=has_routes,
             has_rules=has_rules,
-            is_package_tool=bool(package_tool(command)),
+            is_package_tool=bool(command.tool),
             extra=with_file_hosts(relayed, plan["file_origins"]),
             uncached=[*direct, *links],
             exempt=direct if takes_all_hosts else None,
             named_files=files,
-            locked=_locked_hashes(command, own, loaded, [*links, *(each.url for each in extra)]),
+            locked=_locked_hashes(command, loaded, [*links, *(each.url for each in extra)]),
         )
         environ = stack.enter_context(proxy)
         # Variables that are set already, by the user or for the proxy, take precedence.
-        for name, value in _variables_for_locks(command, url, upstream, own).items():
+        for name, value in _variables_for_locks(command, url, upstream).items():
             environ.setdefault(name, value)
-        environ |= fewer_downloads(command, Path.cwd(), own)
-        if Path(command[0]).stem == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
+        environ |= fewer_downloads(command)
+        if command.program == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
             del environ["REQUESTS_CA_BUNDLE"]
         yield environ
@@ -426,14 +423,12 @@ def _is_relayed(
     return not needs_tools_certificates
 
 
-def _locked_hashes(
-    command: Sequence[str], environ: Mapping[str, str], loaded: Settings, sources: Sequence[str]
-) -> LockedHashes:
+def _locked_hashes(command: ToolCommand, loaded: Settings, sources: Sequence[str]) -> LockedHashes:
     """Return the hashes that a command allows. `sources` are its extra indexes and link pages."""
     from dpip.base.http.public_hosts import PublicHosts
     from dpip.client.locked_hashes import LockedHashes, pins_of_command
 
-    read = partial(pins_of_command, command, Path.cwd(), environ)
+    read = partial(pins_of_command, command)
     return LockedHashes(read, are_public=all(map(PublicHosts(loaded.public_hosts).lists, sources)))
 
 
@@ -450,16 +445,14 @@ def _hosts_of_files(
     return [url for url in usable if origin(url) not in map(origin, direct)]
 
 
-def _variables_for_locks(
-    command: Sequence[str], node_url: str, upstream: str, environ: Mapping[str, str]
-) -> dict[str, str]:
+def _variables_for_locks(command: ToolCommand, node_url: str, upstream: str) -> dict[str, str]:
     """Return variables that keep the node out of a lock file after `dpip setup`."""
     from dpip.client.environment import without_setup
 
-    if Path(command[0]).stem in {"pipenv", "pip-compile"}:
-        return without_setup(node_url, upstream, environ)
-    is_lock = next((word for word in command if word in REMOTE), "") == "lock"
-    if is_lock and without_setup(node_url, upstream, environ):
+    if command.program in {"pipenv", "pip-compile"}:
+        return without_setup(node_url, upstream, command.environ)
+    is_lock = next((word for word in command.words if word in REMOTE), "") == "lock"
+    if is_lock and without_setup(node_url, upstream, command.environ):
         # `pip lock` writes down the links of its index. Asked at upstream's URL, behind the proxy,
         # it gets upstream's links, and the files still come from the node.
         return {"PIP_INDEX_URL": upstream}

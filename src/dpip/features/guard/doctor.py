@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.cli.additions import DoctorReport
 from dpip.client import control
+from dpip.client.command_files import ToolCommand
 from dpip.client.ipc.admin import Admin
 from dpip.client.uv_caches import caches_of_command, known_caches, remember_caches
 from dpip.features.guard.copies import Fault, NodeJudge
@@ -58,7 +59,7 @@ def _breaches(settings: Settings) -> Iterator[Breach]:
     home = settings.home
     judge = NodeJudge(Admin(home, control.ensure_running(settings)))
     environments = remember_environments(home, used_environments((), os.environ))
-    here = caches_of_command((), Path.cwd(), os.environ)
+    here = caches_of_command(ToolCommand((), Path.cwd(), os.environ))
     known = {each.folder: each for each in (*known_caches(home), *here)}
     caches = list(map(UvCache.read, known.values()))
     for cache in caches:

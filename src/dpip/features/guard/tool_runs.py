@@ -14,22 +14,20 @@ import os
 import sys
 import time
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.client import control
-from dpip.client.command_files import hashes_in_locks
 from dpip.client.ipc.admin import Admin
 from dpip.client.processes import may_start
 from dpip.client.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
+from dpip.resolver.project_files import hashes_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from dpip.cli.additions import ToolRun
-    from dpip.client.node_link import NodeLink
     from dpip.settings import Settings
 
 
@@ -38,14 +36,14 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     """Apply the rules around the run of a tool. Raises UvCacheNotCleaned and PackageBlocked."""
     if run.direct_indexes:
         _warn_unguarded(run.settings, sorted(run.direct_indexes))
-    command, home, since = run.command, run.settings.home, time.time()
-    caches = caches_of_command(command, Path.cwd(), os.environ) if may_start("uv", command) else []
+    command, home, since = run.command.words, run.settings.home, time.time()
+    caches = caches_of_command(run.command) if may_start("uv", command) else []
     checked = None
     if run.has_rules:
         from dpip.features.guard.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed
 
         checked = CheckedRun(command, caches, Admin(home, run.link.node))
-    with _with_locked_files(command, run.settings, run.link):
+    with _with_locked_files(run):
         yield
     # Also without rules: the first block may come tomorrow, and be followed by plain uv.
     remember_caches(home, [each for each in caches if os.path.isdir(each.folder)])  # noqa: PTH112
@@ -104,16 +102,16 @@ def _described(warnings: Sequence[Mapping[str, str]]) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def _with_locked_files(command: Sequence[str], loaded: Settings, link: NodeLink) -> Iterator[None]:
+def _with_locked_files(run: ToolRun) -> Iterator[None]:
     """Let a command have its locked files in spite of a cooldown."""
-    home, pid = loaded.home, os.getpid()
+    home, pid = run.settings.home, os.getpid()
 
     def allow(locked: Iterable[str]) -> None:
         control.admin(home).post("set_locked_hashes", pid=pid, hashes=list(locked))
 
-    may_have_cooldown = loaded.cooldown or loaded.team
-    if hashes := may_have_cooldown and hashes_in_locks(command, Path.cwd(), os.environ):
-        link.on_restart = partial(allow, hashes)
+    may_have_cooldown = run.settings.cooldown or run.settings.team
+    if hashes := may_have_cooldown and set[str]().union(*map(hashes_in, run.command.files.texts)):
+        run.link.on_restart = partial(allow, hashes)
         allow(hashes)
     try:
         yield
