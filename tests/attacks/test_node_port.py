@@ -22,7 +22,7 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.http.transport import Transport, get
 from dpip.client import control
-from dpip.client.certificates import certificate_for
+from dpip.client.certificates import ProxyCertificates
 from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import RunningNode
@@ -67,9 +67,9 @@ def impostor(real: AnyNode) -> Iterator[tuple[str, list[bytes]]]:
 
 
 def by_proxy(home: Path, url: str, method: str = "GET", target: str = INDEX) -> bool:
-    certificate = certificate_for({"index.invalid"}, home / "test")
+    certificate = ProxyCertificates({"index.invalid"}, home / "test", home / "test")
     access, settings = NodeAccess(url, Owner(home).token()), ToolSettings(ConnectionSettings())
-    with in_threads(Proxy(access, [INDEX], certificate, settings)) as proxy:
+    with in_threads(Proxy(access, [INDEX], settings), certificate) as proxy:
         parts = urlsplit(proxy.url)
         headers = {"Proxy-Authorization": basic("dpip", parts.password or "")}
         headers |= {"Authorization": "Bearer of-the-tool", "Accept": "text/html"}

@@ -25,7 +25,7 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.system.files import is_private, user_id
 from dpip.base.system.sockets import ClientSocket
-from dpip.client.certificates import certificate_for, trusted
+from dpip.client.certificates import ProxyCertificates, certificate_for, trusted
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
@@ -46,9 +46,9 @@ def other() -> Iterator[FixtureIndex]:
 
 @pytest.fixture
 def proxy(tmp_path: Path) -> Iterator[Proxy]:
-    certificate = certificate_for({"index.invalid"}, tmp_path)
+    certificate = ProxyCertificates({"index.invalid"}, tmp_path, tmp_path)
     node = NodeAccess("http://127.0.0.1:9", "token")
-    with in_threads(Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))) as found:
+    with in_threads(Proxy(node, [INDEX], ToolSettings(ConnectionSettings())), certificate) as found:
         yield found
 
 
@@ -98,10 +98,13 @@ def test_a_slow_client_without_the_password_loses_its_connection(tmp_path: Path)
             with contextlib.suppress(TimeoutError):
                 client.recv(1)
 
-    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
+    certificate, node = (
+        ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
+        NodeAccess(INDEX, "token"),
+    )
     with (
         patch.dict(os.environ, expiring(proxy_request=0.2)),
-        in_threads(Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))) as proxy,
+        in_threads(Proxy(node, [INDEX], ToolSettings(ConnectionSettings())), certificate) as proxy,
         socket.create_connection(("127.0.0.1", urlsplit(proxy.url).port), timeout=0.02) as client,
         pytest.raises(ConnectionError),
     ):
@@ -112,11 +115,14 @@ def test_no_tool_waits_for_a_proxy_that_cannot_load_its_libraries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(sys.modules, "dpip.client.proxy_server", None)
-    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
-    proxy = Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))
+    certificate, node = (
+        ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
+        NodeAccess(INDEX, "token"),
+    )
+    proxy = Proxy(node, [INDEX], ToolSettings(ConnectionSettings()))
     with (
         socket.create_connection(("127.0.0.1", urlsplit(proxy.url).port), timeout=60) as client,
-        in_threads(proxy),
+        in_threads(proxy, certificate),
         contextlib.suppress(ConnectionError),
     ):
         assert client.recv(1) == b""
@@ -128,10 +134,13 @@ def test_clients_without_the_password_cannot_keep_all_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dpip.client.proxy_server.MAX_CONNECTIONS", 4)
-    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
+    certificate, node = (
+        ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
+        NodeAccess(INDEX, "token"),
+    )
     with contextlib.ExitStack() as stack:
-        proxy = Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))
-        url = urlsplit(stack.enter_context(in_threads(proxy)).url)
+        proxy = Proxy(node, [INDEX], ToolSettings(ConnectionSettings()))
+        url = urlsplit(stack.enter_context(in_threads(proxy, certificate)).url)
         for _ in range(12):
             stack.enter_context(socket.create_connection(("127.0.0.1", url.port)))
         assert asked(proxy, url.password or "", "CONNECT", "index.invalid:443") == 200
@@ -139,13 +148,16 @@ def test_clients_without_the_password_cannot_keep_all_connections(
 
 @needs_limits
 def test_a_low_limit_of_open_files_is_raised_once_the_tool_has_started(tmp_path: Path) -> None:
-    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
+    certificate, node = (
+        ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
+        NodeAccess(INDEX, "token"),
+    )
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.ExitStack() as stack:
         stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, before)
         resource.setrlimit(resource.RLIMIT_NOFILE, (256, before[1]))
-        proxy = Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))
-        url = urlsplit(stack.enter_context(in_threads(proxy)).url)
+        proxy = Proxy(node, [INDEX], ToolSettings(ConnectionSettings()))
+        url = urlsplit(stack.enter_context(in_threads(proxy, certificate)).url)
         assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == 256
         login = f"Proxy-Authorization: {basic('dpip', url.password or '')}"
         for _ in range(150):
@@ -159,9 +171,14 @@ def test_a_low_limit_of_open_files_is_raised_once_the_tool_has_started(tmp_path:
 def test_a_password_that_pip_shows_to_other_users_is_of_no_use_to_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
+    certificate, node = (
+        ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
+        NodeAccess(INDEX, "token"),
+    )
     settings = ToolSettings(ConnectionSettings())
-    with in_threads(Proxy(node, [INDEX], certificate, settings, checks_user=True)) as proxy:
+    proxy = Proxy(node, [INDEX], settings)
+    proxy.checks_user = True
+    with in_threads(proxy, certificate):
         password = urlsplit(proxy.url).password or ""
         assert asked(proxy, password, "CONNECT", "index.invalid:443") == 200
         stranger = ClientSocket(user_id() + 1, 0)
@@ -211,13 +228,16 @@ def test_a_request_after_an_upload_goes_to_its_own_host_without_the_password(
 
 def test_an_upload_reaches_the_host_of_an_index(tmp_path: Path) -> None:
     """With TLS 1.3 a host sends session tickets, which are not the beginning of its response."""
-    hosts, certificate = Certificates(tmp_path), certificate_for({"127.0.0.1"}, tmp_path)
+    hosts, certificate = (
+        Certificates(tmp_path),
+        ProxyCertificates({"127.0.0.1"}, tmp_path, tmp_path),
+    )
     settings = ToolSettings(ConnectionSettings(certificates=(str(hosts.bundle),)))
-    context = ssl.create_default_context(cadata=trusted(os.devnull, certificate).decode())
+    context = ssl.create_default_context(cadata=trusted(os.devnull, certificate.path).decode())
     node, body = NodeAccess("http://127.0.0.1:9", "token"), bytes(2**22)
     with Echo() as echo:
         echo.tls, index = hosts.trusted, echo.origin.replace("http:", "https:")
-        with in_threads(Proxy(node, [index], certificate, settings)) as proxy:
+        with in_threads(Proxy(node, [index], settings), certificate) as proxy:
             url = urlsplit(proxy.url)
             client = http.client.HTTPSConnection("127.0.0.1", url.port, timeout=20, context=context)
             password = {"Proxy-Authorization": basic("dpip", url.password or "")}
@@ -264,10 +284,13 @@ def test_only_package_tools_reach_the_node(  # noqa: PLR0917
     """`process` is empty where the system does not tell whose connection it is."""
     found = [process.split()] if process else []
     monkeypatch.setattr("dpip.client.proxy_connections.client_commands", lambda *_: iter(found))
-    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(NODE, "token")
+    certificate, node = (
+        ProxyCertificates({"index.invalid"}, tmp_path, tmp_path),
+        NodeAccess(NODE, "token"),
+    )
     settings = ToolSettings(ConnectionSettings())
     with in_threads(
-        Proxy(node, [INDEX], certificate, settings, expects_tools=expects_tools)
+        Proxy(node, [INDEX], settings, expects_tools=expects_tools), certificate
     ) as proxy:
         status = asked(proxy, urlsplit(proxy.url).password or "", "CONNECT", HOST, agent)
     # A tunnel fails at once, because there is no such host.

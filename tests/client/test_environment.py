@@ -13,17 +13,24 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.client import environment
 from dpip.client.certificates import certificate_for, trusted
 from dpip.client.environment import OUTSIDE, CommandNotFound, proxy_variables, run, through_node
-from dpip.client.proxy import NodeAccess
+from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.tool_settings import ToolSettings
 
 pytestmark = pytest.mark.process
 
 PROXY = "http://dpip:secret@127.0.0.1:1"
 INDEX = ("https", "index.invalid", 443)
 NEAR = ("http", "127.0.0.1", 8080)
+
+
+def new_proxy() -> Proxy:
+    node = NodeAccess("http://127.0.0.1:9", "token")
+    return Proxy(node, ["https://index.invalid"], ToolSettings(ConnectionSettings()))
 
 
 def test_tools_use_the_proxy_for_everything_but_loopback() -> None:
@@ -44,9 +51,8 @@ def test_parallel_commands_trust_their_own_proxy(
     cached: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def start() -> AbstractContextManager[dict[str, str]]:
-        node = NodeAccess("http://127.0.0.1:9", "token")
         environ = {"PIP_CONFIG_FILE": os.devnull, "SSL_CERT_FILE": os.devnull}
-        return through_node(node, ["https://index.invalid"], tmp_path / "tools", environ)
+        return through_node(new_proxy(), tmp_path / "tools", environ)
 
     def spoil_cache() -> None:
         for path in tmp_path.glob("tools/*.pem"):
@@ -100,8 +106,7 @@ def test_own_certificates_stay_trusted(tmp_path: Path) -> None:
     }
     for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "PIP_CERT"):
         environ.pop(name, None)
-    node = NodeAccess("http://127.0.0.1:9", "token")
-    with through_node(node, ["https://index.invalid"], tmp_path / "tools", environ) as changed:
+    with through_node(new_proxy(), tmp_path / "tools", environ) as changed:
         assert changed["PIP_PROXY"] == changed["HTTPS_PROXY"]
         trusted = {name: Path(changed[name]) for name in ("SSL_CERT_FILE", "PIP_CERT")}
         for path in trusted.values():
@@ -114,19 +119,18 @@ def test_own_certificates_stay_trusted(tmp_path: Path) -> None:
 
 def test_the_proxy_runs_if_the_home_cannot_be_written(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    node, directory = NodeAccess("http://127.0.0.1:9", "token"), tmp_path / "file" / "tools"
-    with through_node(node, ["https://index.invalid"], directory, os.environ) as changed:
+    directory = tmp_path / "file" / "tools"
+    with through_node(new_proxy(), directory, os.environ) as changed:
         assert ssl.create_default_context(cafile=changed["SSL_CERT_FILE"]).get_ca_certs()
 
 
 def test_dpip_itself_is_outside_of_the_proxy(tmp_path: Path) -> None:
-    node = NodeAccess("http://127.0.0.1:9", "token")
     environ = {**os.environ, "HTTPS_PROXY": "http://p.invalid"}
     code = (
         "import os, dpip.cli.main as m; m.main(['--version']);"
         "print(os.environ.get('HTTPS_PROXY'), os.environ.get('SSL_CERT_FILE'))"
     )
-    with through_node(node, ["https://index.invalid"], tmp_path / "tools", environ) as changed:
+    with through_node(new_proxy(), tmp_path / "tools", environ) as changed:
         assert OUTSIDE in changed
         done = subprocess.run(
             [sys.executable, "-c", code], env=changed, capture_output=True, text=True, check=True

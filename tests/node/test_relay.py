@@ -22,11 +22,12 @@ from dpip.base.errors import NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.client import control
-from dpip.client.certificates import certificate_for, trusted
+from dpip.client.certificates import ProxyCertificates, trusted
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.named_files import NamedFiles
-from dpip.client.proxy import NodeAccess, ProxiedIndexes, Proxy
+from dpip.client.project_indexes import NamedIndex
+from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
 from dpip.node.relay.responses import _own_etag
@@ -90,15 +91,13 @@ class World:
         bundle = str(self.network.certificates.bundle)
         common = ConnectionSettings(https_proxy=self.network.address, certificates=(bundle,))
         settings = ToolSettings(common, {"pip": common.trusting(pip_trusts)})
-        certificate = certificate_for({COMPANY, STORE}, self.folder)
+        certificate = ProxyCertificates({COMPANY, STORE}, self.folder, self.folder)
         started = time.time() if is_install else None
         access = NodeAccess(self.node.url, Owner(self.node.home).token(), started)
-        extra = {("https", host, 443): ProxiedIndexes([index], []) for host in (COMPANY, STORE)}
-        context = ssl.create_default_context(cadata=trusted(bundle, certificate).decode())
-        proxy = Proxy(
-            access, [], certificate, settings, extra, has_rules=has_rules, named_files=named
-        )
-        with in_threads(proxy):
+        extra = [NamedIndex(index, file_origin=f"https://{host}") for host in (COMPANY, STORE)]
+        context = ssl.create_default_context(cadata=trusted(bundle, certificate.path).decode())
+        proxy = Proxy(access, [], settings, extra, has_rules=has_rules, named_files=named)
+        with in_threads(proxy, certificate):
             yield Command(proxy, context)
         # As at the end of `dpip run`. The test may have killed the node.
         with contextlib.suppress(NotRunning):

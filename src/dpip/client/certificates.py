@@ -61,36 +61,36 @@ def keep_certificate(hosts: Collection[str], cache: Path) -> bytes:
     return content
 
 
-class HostCertificates:
-    """Certificates for any host, made at their first use in `directory`. Thread-safe."""
+class ProxyCertificates:
+    """The certificates of one proxy, in `directory`. Thread-safe.
 
-    def __init__(self, directory: Path) -> None:
+    `path` has the one for `hosts`, as `certificate_for` writes it. With a `cache`, the certificate
+    of an earlier command may do. Without one, other hosts get theirs when they are needed.
+    """
+
+    def __init__(self, hosts: Collection[str], directory: Path, cache: Path | None) -> None:
         self._directory = directory
-        self._authority = Authority(only=None)
+        self._authority = None if cache else Authority(only=None)
+        self.path = certificate_for(hosts, directory, cache) if cache else self._issue(hosts)
         self._contexts: dict[str, ssl.SSLContext] = {}
         self._lock = threading.Lock()
 
-    def write(self, hosts: Collection[str]) -> Path:
-        """Write a file like that of `certificate_for`, with a new key."""
+    def context(self, other_host: str = "") -> ssl.SSLContext:
+        """Return the context for a TLS server. Raises OSError, and ValueError for a bad name."""
+        import ssl
+
+        with self._lock:
+            if other_host not in self._contexts:
+                context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+                context.load_cert_chain(self._issue([other_host]) if other_host else self.path)
+                self._contexts[other_host] = context
+            return self._contexts[other_host]
+
+    def _issue(self, hosts: Collection[str]) -> Path:
+        assert self._authority is not None, "the proxy answers only for known hosts"
         path = self._directory / _file_name(hosts)
         _write(path, self._authority.issue(hosts))
         return path
-
-    def context(self, host: str) -> ssl.SSLContext:
-        """Return the context for a TLS server. Raises OSError, and ValueError for a bad name."""
-        with self._lock:
-            if host not in self._contexts:
-                self._contexts[host] = server_context(self.write([host]))
-            return self._contexts[host]
-
-
-def server_context(certificate: Path) -> ssl.SSLContext:
-    """Return the context for a TLS server with the result of `certificate_for`."""
-    import ssl
-
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(certificate)
-    return context
 
 
 def _file_name(hosts: Collection[str]) -> str:

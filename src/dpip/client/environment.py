@@ -31,23 +31,20 @@ from dpip.base.http.urls import index_root, origin
 from dpip.base.system.locks import try_lock
 from dpip.base.system.processes import is_in_foreground
 from dpip.base.system.programs import as_in_shell, find_program
-from dpip.client.certificates import DAY, HostCertificates, certificate_for, trusted
-from dpip.client.command_files import ToolCommand
-from dpip.client.proxy import OtherHosts, ProxiedIndexes, Proxy
+from dpip.client.certificates import (
+    DAY,
+    ProxyCertificates,
+    trusted,
+)
 from dpip.client.proxy_process import serving
-from dpip.client.tool_settings import tool_settings
 from dpip.home import disk_errors
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from types import FrameType
 
-    from dpip.client.locked_hashes import LockedHashes
-    from dpip.client.named_files import NamedFiles
     from dpip.client.project_indexes import NamedIndex
-    from dpip.client.proxy import NodeAccess, Origin
-    from dpip.client.proxy_report import ProxyReport
-    from dpip.client.tool_settings import ToolSettings
+    from dpip.client.proxy import Proxy
 
 OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
@@ -68,85 +65,42 @@ class CommandNotFound(DpipError):
 
 @contextlib.contextmanager
 def through_node(
-    node: NodeAccess,
-    indexes: Collection[str],
-    directory: Path,
-    environ: Mapping[str, str],
-    *,
-    settings: ToolSettings | None = None,
-    report: ProxyReport | None = None,
-    has_routes: bool = False,
-    has_rules: bool = False,
-    is_package_tool: bool = True,
-    extra: Sequence[NamedIndex] = (),
-    uncached: Collection[str] = (),
-    exempt: Collection[str] | None = None,
-    named_files: NamedFiles | None = None,
-    locked: LockedHashes | None = None,
+    proxy: Proxy, directory: Path, environ: Mapping[str, str], others: Collection[str] = ()
 ) -> Iterator[dict[str, str]]:
-    """Run the proxy, and yield a copy of `environ` in which tools use it.
+    """Run a proxy, and yield a copy of `environ` in which tools use it.
 
-    `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
-    also answers for the `extra` indexes, which it never asks for private names. The proxy only
-    notes in `report` the use of the URLs in `uncached`.
-    `has_rules`: the home has routes or other rules. `is_package_tool`: the command itself is one.
-    Unless `exempt` is None, package tools reach all hosts through the node but those of these
-    URLs. `named_files` are those that the command names by their URL, `locked` by their project.
+    `directory` keeps the certificate. Tools also ask the proxy for the URLs in `others`, which are
+    none of its indexes.
     """
-    places = [origin(index) for index in indexes]
-    proxied = by_origin(extra, places)
-    places += proxied
-    hosts = {host for _, host, _ in places}
-    if has_routes:
-        # The proxy has the token for private packages.
-        places.append(origin(node.url))
     pip = settings_on(("proxy", "cert"), environ)
-    settings = settings or tool_settings(ToolCommand((), Path.cwd(), environ))
     bundles = _ca_bundles(environ, pip.get("cert"))
     # Variables that name the same file, as most do, share a copy. It is named after the first.
     copies = {own: name for name, own in reversed(bundles.items())}
     # With `proxy` in pip.conf, pip ignores HTTPS_PROXY. Only PIP_PROXY overrides that setting.
     is_in_pip_config = any(section.get("proxy") for section in pip.values.values())
     has_pip_proxy = bool(environ.get("PIP_PROXY")) or is_in_pip_config
+    # pip repeats this setting on the command lines of its builds.
+    proxy.checks_user = has_pip_proxy
 
-    def prepare(folder: Path) -> Proxy:
-        if exempt is None:
-            # All hosts are known, so the certificate of an earlier command may do.
-            others = None
-            certificate = certificate_for(hosts, folder, cache=directory)
-        else:
-            # A tool may ask for any host, so certificates are made as they are needed.
-            others = OtherHosts(HostCertificates(folder), {*map(origin, exempt)})
-            certificate = others.certificates.write(hosts)
-        for own, name in copies.items():
-            (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificate))
-        return Proxy(
-            node,
-            indexes,
-            certificate,
-            settings,
-            proxied,
-            report=report,
-            has_rules=has_rules,
-            other_hosts=others,
-            # pip repeats this setting on the command lines of its builds.
-            checks_user=has_pip_proxy,
-            # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
-            expects_tools=is_package_tool or has_rules,
-            named_files=named_files,
-            locked=locked,
+    def prepare(folder: Path) -> ProxyCertificates:
+        hosts = {host for _, host, _ in proxy.known_places}
+        certificates = ProxyCertificates(
+            hosts, folder, None if proxy.takes_all_hosts else directory
         )
+        for own, name in copies.items():
+            (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificates.path))
+        return certificates
 
-    folder, proxy, remove = in_new_folder(directory, prepare)
-    with serving(proxy, remove):
-        changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
+    folder, certificates, remove = in_new_folder(directory, prepare)
+    with serving(proxy, certificates, remove):
+        changed = proxy_variables(proxy.url, [*proxy.known_places, *map(origin, others)], environ)
         changed |= {name: str(folder / f"{copies[own]}.pem") for name, own in bundles.items()}
-        if exempt is not None:
+        if proxy.takes_all_hosts:
             # An index that dpip has not found may well have an http:// URL.
             changed |= dict.fromkeys(_PLAIN_PROXIES, proxy.url)
         if has_pip_proxy:
             changed["PIP_PROXY"] = proxy.url
-        if has_routes or has_rules:
+        if proxy.has_rules:
             # pip's cache may have a page from a run without dpip: with a blocked release, or the
             # public one of a private name.
             changed["PIP_REFRESH_PACKAGE"] = ":all:"
@@ -157,9 +111,9 @@ def through_node(
 
 
 def in_new_folder(
-    parent: Path, prepare: Callable[[Path], Proxy]
-) -> tuple[Path, Proxy, Callable[[], None]]:
-    """Return a folder in `parent` or else /tmp, its proxy, and the function that removes it.
+    parent: Path, prepare: Callable[[Path], ProxyCertificates]
+) -> tuple[Path, ProxyCertificates, Callable[[], None]]:
+    """Return a folder in `parent` or else /tmp, what `prepare` has put there, and what removes it.
 
     Raises DiskFull, HomeNotWritable and the errors of `prepare`.
     """
@@ -172,8 +126,8 @@ def in_new_folder(
 
 
 def _in_folder_below(
-    parent: Path | None, prepare: Callable[[Path], Proxy]
-) -> tuple[Path, Proxy, Callable[[], None]]:
+    parent: Path | None, prepare: Callable[[Path], ProxyCertificates]
+) -> tuple[Path, ProxyCertificates, Callable[[], None]]:
     with (
         disk_errors(parent or Path(os.environ.get("TMPDIR") or "/tmp")),
         contextlib.ExitStack() as stack,
@@ -229,23 +183,6 @@ def with_file_hosts(
     """Add where indexes have their files. The proxy's certificate must name these hosts."""
     more = (each._replace(file_origin=at) for each in indexes for at in origins.get(each.url, ()))
     return [*indexes, *more]
-
-
-def by_origin(
-    extra: Sequence[NamedIndex], upstream: Collection[Origin]
-) -> dict[Origin, ProxiedIndexes]:
-    """Group extra indexes by the hosts of their pages and files."""
-    found: dict[Origin, ProxiedIndexes] = {}
-    for index in extra:
-        # Files that an index links to on the hosts of upstream belong to upstream.
-        files = {origin(index.file_origin or index.url)}.difference(upstream)
-        for place in {origin(index.url), *files}:
-            proxied = found.setdefault(place, ProxiedIndexes([], []))
-            if index.url not in proxied.urls:
-                proxied.urls.append(index.url)
-            if index.for_all_names:
-                proxied.for_all_names.append(index.url)
-    return found
 
 
 def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, str]:

@@ -124,7 +124,10 @@ class NamedFiles:
                 self.origins.add(host)
 
     def add_direct(self, url: str, sha256: str = "") -> None:
-        """Add the URL of a requirement. The hash in its fragment comes before `sha256`."""
+        """Add the URL of a requirement. The hash in its fragment comes before `sha256`.
+
+        A path or a repository is ignored.
+        """
         in_fragment = re.search(_IN_FRAGMENT, url)
         self.add(url, (in_fragment[1] if in_fragment else sha256).lower(), is_direct=True)
 

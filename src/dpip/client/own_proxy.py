@@ -19,14 +19,14 @@ from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.cache.upstream_index import is_upstream
 from dpip.client import control
-from dpip.client.certificates import HostCertificates
-from dpip.client.environment import by_origin, in_new_folder, with_file_hosts
+from dpip.client.certificates import ProxyCertificates
+from dpip.client.environment import in_new_folder, with_file_hosts
 from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.locked_hashes import LockedHashes
 from dpip.client.node_link import NodeLink
 from dpip.client.project_indexes import NamedIndex
-from dpip.client.proxy import NodeAccess, OtherHosts, Proxy
+from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import ToolSettings
@@ -100,13 +100,14 @@ class HomeNode:
 class OwnProxy:
     """A running proxy. With `connection`, a client reaches all hosts through it."""
 
-    def __init__(self, node: HomeNode, proxy: Proxy) -> None:
+    def __init__(self, node: HomeNode, proxy: Proxy, certificate: Path) -> None:
         self._node = node
         self._proxy = proxy
-        self._indexes: list[NamedIndex] = []
+        self.named_files = proxy.named_files
+        """Tells the node which URLs are requirements, and the values of `--find-links`."""
         self._upstream_hosts: set[Origin] = set()
         self.connection = ConnectionSettings(
-            http_proxy=proxy.url, https_proxy=proxy.url, certificates=(str(proxy.certificate),)
+            http_proxy=proxy.url, https_proxy=proxy.url, certificates=(str(certificate),)
         )
 
     def add_indexes(self, urls: Iterable[str], *, offline: bool) -> None:
@@ -118,11 +119,11 @@ class OwnProxy:
             plan = self._ask_for_plan(index.url for index in named)
             self._upstream_hosts = set(map(origin, plan["origins"]))
             named = with_file_hosts(named, plan["file_origins"])
-        self._add(named)
+        self._proxy.add_extra(named, self._upstream_hosts)
 
     def set_locked(self, pins: Pins, links: Iterable[str]) -> None:
         """Tell the node which hashes the command allows. `links` are its pages with links."""
-        sources = [*links, *(index.url for index in self._indexes)]
+        sources = [*links, *(url for urls in self._proxy.extra.values() for url in urls)]
         are_public = all(map(PublicHosts(self._node.settings.public_hosts).lists, sources))
         self._proxy.locked = LockedHashes(lambda: pins, are_public=are_public)
 
@@ -130,19 +131,12 @@ class OwnProxy:
         """Tell the node where indexes have these files, as the lock file of a tool would."""
         # One file for each index and host is enough.
         samples = {(file.index, origin(file.url)): file.url for file in files}
-        self._add(
+        named = (
             NamedIndex(root, for_all_names=True, file_origin=url)
             for (index, host), url in samples.items()
             if (root := index_root(index)) and host not in self._upstream_hosts
         )
-
-    def add_direct_url(self, url: str, sha256: str = "") -> None:
-        """Tell the node that a URL is a requirement. A path or a repository is ignored."""
-        self._proxy.named_files.add_direct(url, sha256)
-
-    def add_link_pages(self, places: Iterable[str]) -> None:
-        """Tell the node the values of `--find-links`."""
-        self._proxy.named_files.add_link_pages(places)
+        self._proxy.add_extra(named, self._upstream_hosts)
 
     def warnings(self, *, offline: bool) -> list[str]:
         """Return a line for each way in which the node's pages were not those of the indexes."""
@@ -165,10 +159,6 @@ class OwnProxy:
         url = self._node.link.node.url
         return control.indexes(self._node.settings.home, url, plan_headers(indexes))
 
-    def _add(self, indexes: Iterable[NamedIndex]) -> None:
-        self._indexes += indexes
-        self._proxy.extra = by_origin(self._indexes, self._upstream_hosts)
-
 
 @contextlib.contextmanager
 def own_proxy(
@@ -177,24 +167,15 @@ def own_proxy(
     """Run the proxy for a command that uses some indexes, and would connect as in `connection`."""
     link = node.link
     access = NodeAccess(node.url, link.token, time.time(), link.connect, is_own_command=True)
-
-    def prepare(folder: Path) -> Proxy:
-        certificates = HostCertificates(folder)
-        return Proxy(
-            access,
-            (),
-            certificates.write([_CERTIFICATE_HOST]),
-            ToolSettings(connection),
-            # The command has no other TLS settings than the proxy, so a tunnel would not help it.
-            has_rules=True,
-            other_hosts=OtherHosts(certificates),
+    # The command has no other TLS settings than the proxy, so a tunnel would not help it.
+    proxy = Proxy(access, (), ToolSettings(connection), has_rules=True, exempt=())
+    with contextlib.closing(proxy), contextlib.ExitStack() as stack:
+        _, certificates, remove_folder = in_new_folder(
+            Home(node.settings.home.absolute()).tools,
+            lambda folder: ProxyCertificates([_CERTIFICATE_HOST], folder, cache=None),
         )
-
-    _, proxy, remove_folder = in_new_folder(Home(node.settings.home.absolute()).tools, prepare)
-    try:
-        with in_threads(proxy):
-            running = OwnProxy(node, proxy)
-            running.add_indexes(indexes, offline=offline)
-            yield running
-    finally:
-        remove_folder()
+        stack.callback(remove_folder)
+        stack.enter_context(in_threads(proxy, certificates))
+        running = OwnProxy(node, proxy, certificates.path)
+        running.add_indexes(indexes, offline=offline)
+        yield running

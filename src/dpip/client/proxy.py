@@ -45,10 +45,9 @@ from dpip.client.proxy_report import ProxyReport
 from dpip.simple.names import normalize, project_from_filename
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
-    from pathlib import Path
+    from collections.abc import Callable, Collection, Iterable
 
-    from dpip.client.certificates import HostCertificates
+    from dpip.client.project_indexes import NamedIndex
     from dpip.client.tool_settings import ToolSettings
 
 Origin = tuple[str, str, int]
@@ -72,55 +71,40 @@ class NodeAccess(NamedTuple):
     """Whether the only client is dpip itself, see `own_proxy.py`."""
 
 
-class OtherHosts(NamedTuple):
-    """Has package tools reach all hosts through the node, but those that are `exempt`."""
-
-    certificates: HostCertificates
-    exempt: Collection[Origin] = ()
-
-
-class ProxiedIndexes(NamedTuple):
-    """The extra indexes whose pages or files are on one host."""
-
-    urls: list[str]
-    for_all_names: list[str]
-    """Those that tools may ask for any name."""
-
-
 class Proxy:
     """A port, which hosts belong to the node, and what tools have done so far. Thread-safe.
 
     Connections wait at the port until the proxy runs, see `proxy_process.py`.
 
-    The node answers for `indexes`, which are origins such as "https://index.example", and `extra`;
-    `certificate` is a file with a certificate for them and its key. `has_rules` says that tools
-    must not reach these hosts without the node. `checks_user` is for a password that other users
-    may see: on Linux, they are refused all the same. With `expects_tools`, a client counts as a
-    package tool if there is no way to tell. The node is told the hashes of `named_files`, and
-    those in `locked`.
+    The node answers for `indexes`, which are origins such as "https://index.example", and `extra`.
+    Unless `exempt` is None, package tools reach all other hosts through it too, but those of these
+    URLs. `has_rules` says that tools must not reach these hosts without the node. With
+    `expects_tools`, a client counts as a package tool if there is no way to tell. The node is told
+    the hashes of `named_files`, which the command names by their URL, and those in `locked`.
     """
 
     def __init__(
         self,
         node: NodeAccess,
         indexes: Collection[str],
-        certificate: Path,
         settings: ToolSettings,
-        extra: Mapping[Origin, ProxiedIndexes] | None = None,
+        extra: Iterable[NamedIndex] = (),
         *,
         report: ProxyReport | None = None,
         has_rules: bool = False,
-        other_hosts: OtherHosts | None = None,
-        checks_user: bool = False,
+        exempt: Collection[str] | None = None,
         expects_tools: bool = True,
         named_files: NamedFiles | None = None,
         locked: LockedHashes | None = None,
     ) -> None:
         self.node = node
-        self.certificate = certificate
-        self.checks_user = checks_user
-        self.extra = extra or {}
-        self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
+        self.checks_user = False
+        """For a password that other users may see: on Linux, they are refused all the same."""
+        self.extra: dict[Origin, dict[str, bool]] = {}
+        """By the hosts of their pages and files: extra indexes, and if they are for all names."""
+        self.add_extra(extra, {*map(origin, indexes)})
+        self.known_places = {*map(origin, indexes), *self.extra}
+        self.indexes = {origin(node.url), *self.known_places}
         self.named_files = named_files or NamedFiles()
         self.locked = locked or LockedHashes()
         self._read_from: dict[str, frozenset[str]] = {}
@@ -128,19 +112,29 @@ class Proxy:
         self._noting = threading.Lock()
         self.settings = settings
         self.report = report or ProxyReport()
-        self._has_rules = self.report.has_rules = has_rules
-        self.other_hosts = other_hosts
+        self.has_rules = self.report.has_rules = has_rules
+        self.takes_all_hosts = exempt is not None
         self.expects_tools = expects_tools
         self._accepted: set[Origin] = set()
         """Hosts for which a tool has sent a request over TLS, and so trusts the certificate."""
         self._abandoned: set[Origin] = set()
         """Hosts for which a tool has ended a TLS connection without a request."""
-        self._left_to_tools: set[Origin] = set()
-        """Hosts that get tunnels from now on, see `leave_to_tools`."""
+        self._left_to_tools: set[Origin] = {*map(origin, exempt or ())}
+        """Hosts that get tunnels: the exempt ones, and those of `leave_to_tools`."""
         self.closed = threading.Event()
         self.listener = socket.create_server(("127.0.0.1", 0), backlog=128)
         self.password = os.urandom(24).hex()
         self.url = f"http://{USER}:{self.password}@127.0.0.1:{self.listener.getsockname()[1]}"
+
+    def add_extra(self, extra: Iterable[NamedIndex], upstream: Collection[Origin]) -> None:
+        """Add indexes. Files that they link to on the hosts of `upstream` belong to upstream."""
+        for index in extra:
+            files = {origin(index.file_origin or index.url)}.difference(upstream)
+            for place in {origin(index.url), *files}:
+                # A new dictionary, because other threads may be reading the old one.
+                known = self.extra.get(place, {})
+                for_all_names = index.for_all_names or known.get(index.url, False)
+                self.extra[place] = known | {index.url: for_all_names}
 
     def close(self) -> None:
         """Refuse further connections, and those that are waiting."""
@@ -151,7 +145,7 @@ class Proxy:
 
     def leave_to_tools(self, place: Origin) -> bool:
         """Make the next connections to a host tunnels; return whether that is allowed."""
-        if self._has_rules:
+        if self.has_rules:
             # A blocked release would pass through a tunnel. The command fails, and dpip says why.
             self.report.refused.add(place[1])
             return False
@@ -161,10 +155,7 @@ class Proxy:
 
     def guards(self, place: Origin) -> bool:
         """Return whether package tools reach a host through the node."""
-        if place in self.indexes:
-            return True
-        others = self.other_hosts
-        return others is not None and place not in {*others.exempt, *self._left_to_tools}
+        return place in self.indexes or (self.takes_all_hosts and place not in self._left_to_tools)
 
     def note_page(self, url: str) -> None:
         """Note that a tool has got the page at `url`, and may now request the files on it."""

@@ -36,8 +36,6 @@ from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart,
 from dpip.client.proxy_report import OWN_NODE, ProxyReport
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.proxy import Origin, Proxy
 
@@ -233,7 +231,7 @@ class _Requests:
         if self._server is not None and self._server_host == host and only_reads:
             with contextlib.suppress(OSError):
                 self._server.sendall(request)
-                if (response := ResponseStart.read(self._receive)).data:
+                if (response := ResponseStart.read(self._server, PIECE)).data:
                     return response
         self._close()
 
@@ -253,16 +251,12 @@ class _Requests:
         try:
             self._server.sendall(request)
             if only_reads:
-                return ResponseStart.read(self._receive)
+                return ResponseStart.read(self._server, PIECE)
         except ConnectionError:
             # After an empty response of the node, `_answer` asks once more.
             if host:
                 raise
         return ResponseStart(0, {}, b"")
-
-    def _receive(self) -> bytes:
-        assert self._server is not None, "a request was sent"
-        return self._server.recv(PIECE)
 
     def _relay(self, request: ProxiedRequest, piece: bytes) -> bool:
         """Pass on the rest of a request, and the response that begins with `piece`.
@@ -344,8 +338,8 @@ def _for_node(
         read_from, named = proxy.expected(_url(place) + path)
         locked = proxy.locked_for(path, named.sha256)
         path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
-        urls, for_all_names = proxy.extra.get(place, ((), ()))
-        explicit = tuple(url for url in urls if url not in for_all_names)
+        urls = proxy.extra.get(place, {})
+        explicit = tuple(url for url, for_all_names in urls.items() if not for_all_names)
         context = RelayContext(
             place[0],
             settings,
@@ -363,9 +357,10 @@ def _for_node(
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):
             added[INDEX_AUTHORIZATION] = login.decode("latin-1")
-    headers = _encoded(added)
+    headers = [*added.items()]
     for start in range(0, len(locked), HASHES_IN_HEADER):
-        headers += _encoded({LOCKED_HASHES: " ".join(locked[start : start + HASHES_IN_HEADER])})
+        hashes = locked[start : start + HASHES_IN_HEADER]
+        headers.append((LOCKED_HASHES, " ".join(hashes)))
     # Headers that begin with "dpip-" are instructions to the node, which no client may give.
     return request.encode(
         path,
@@ -382,16 +377,13 @@ def _for_host(
     # own password in it. For HTTPS, `_through_tunnel` has dealt with that proxy.
     proxy, added = settings.proxy_for(_url(place)) if place[0] == "http" else ("", {})
     target = _url(place) + path if proxy else path
-    return request.encode(target, lambda name: name.startswith(b"proxy-"), _encoded(added))
-
-
-def _encoded(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    return [(name.encode(), value.encode("latin-1")) for name, value in headers.items()]
+    return request.encode(target, lambda name: name.startswith(b"proxy-"), added.items())
 
 
 def _connect(place: Origin, settings: ConnectionSettings) -> socket.socket:
     if place[0] == "https":
-        return _through_tunnel(settings, place, secure=True)
+        tunnel = _through_tunnel(settings, place)
+        return settings.tls_context(_url(place)).wrap_socket(tunnel, server_hostname=place[1])
     proxy, _ = settings.proxy_for(_url(place))
     return _open(origin(proxy) if proxy else place)
 
@@ -413,22 +405,14 @@ def _open(place: Origin) -> socket.socket:
     return found
 
 
-def _through_tunnel(
-    settings: ConnectionSettings, place: Origin, *, secure: bool = False
-) -> socket.socket:
-    """Connect to a host, by way of the user's proxy if there is one; `secure` adds TLS."""
+def _through_tunnel(settings: ConnectionSettings, place: Origin) -> socket.socket:
+    """Connect to a host, by way of the user's proxy if there is one. Raises OSError."""
     proxy, headers = settings.proxy_for(_url(place))
-    found = _open_tunnel(origin(proxy), headers, place) if proxy else _open(place)
-    if not secure:
-        return found
-    return settings.tls_context(_url(place)).wrap_socket(found, server_hostname=place[1])
-
-
-def _open_tunnel(proxy: Origin, headers: dict[str, str], place: Origin) -> socket.socket:
-    """Ask the user's proxy for a connection to a host. Raises OSError."""
+    if not proxy:
+        return _open(place)
     import http.client  # noqa: PLC0415 - few users have a proxy, and a first request would wait
 
-    way = http.client.HTTPConnection(*proxy[1:], timeout=CONNECT_TIMEOUT)
+    way = http.client.HTTPConnection(*origin(proxy)[1:], timeout=CONNECT_TIMEOUT)
     way.set_tunnel(place[1], place[2], headers)
     try:
         way.connect()

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Iterable
 
-Header = tuple[bytes, bytes]
+Header = tuple[str, str]
 MAX_HEAD = 2**17
 CONNECTED = b"HTTP/1.1 200 Connection established\r\n\r\n"
 
@@ -67,7 +67,8 @@ class ProxiedRequest:
         head = self._head
         kept = [field for field in head.headers.raw_items() if not drops(field[0].lower())]
         lines = [b"%b %b HTTP/%b" % (head.method, target.encode(), head.http_version)]
-        lines += [b"%b: %b" % field for field in (*kept, *added)]
+        lines += [b"%b: %b" % field for field in kept]
+        lines += [f"{name}: {value}".encode("latin-1") for name, value in added]
         return b"\r\n".join([*lines, b"", self.body])
 
     def _parse_body(self) -> None:
@@ -97,10 +98,10 @@ class ResponseStart(NamedTuple):
     data: bytes
 
     @classmethod
-    def read(cls, receive: Callable[[], bytes]) -> ResponseStart:
-        """Call `receive` until the head is complete."""
+    def read(cls, server: socket.socket, size: int) -> ResponseStart:
+        """Receive pieces of at most `size` bytes until the head is complete."""
         parser, data = h11.Connection(h11.CLIENT, MAX_HEAD), b""
-        while piece := receive():
+        while piece := server.recv(size):
             data += piece
             parser.receive_data(piece)
             try:

@@ -32,6 +32,7 @@ if sys.platform == "linux":
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from dpip.client.certificates import ProxyCertificates
     from dpip.client.proxy import Proxy
 
 CHECK_INTERVAL = 1.0
@@ -42,7 +43,9 @@ _STAYS, _ENDS = b"+", b"-"
 
 
 @contextlib.contextmanager
-def serving(proxy: Proxy, clean_up: Callable[[], None]) -> Iterator[None]:
+def serving(
+    proxy: Proxy, certificates: ProxyCertificates, clean_up: Callable[[], None]
+) -> Iterator[None]:
     """Run a proxy for the programs that are started in the block; call `clean_up` when it ends.
 
     After the block, `proxy.report` has what happened during it.
@@ -57,7 +60,7 @@ def serving(proxy: Proxy, clean_up: Callable[[], None]) -> Iterator[None]:
                     channel.close()
                     os.close(held)
                     _detach()
-                    with in_threads(proxy):
+                    with in_threads(proxy, certificates):
                         stays = _report_at_end(proxy, far_end)
                         if stays:
                             _wait_for_programs(proxy, watched)
@@ -87,26 +90,26 @@ def serving(proxy: Proxy, clean_up: Callable[[], None]) -> Iterator[None]:
                     with contextlib.suppress(ChildProcessError):
                         os.waitpid(pid, 0)
         else:
-            with in_threads(proxy):
+            with in_threads(proxy, certificates):
                 yield
 
 
 @contextlib.contextmanager
-def in_threads(proxy: Proxy) -> Iterator[Proxy]:
+def in_threads(proxy: Proxy, certificates: ProxyCertificates) -> Iterator[Proxy]:
     """Run a proxy in threads of this process, until the end of the block."""
     with contextlib.closing(proxy):
-        threading.Thread(target=_serve, args=(proxy,), daemon=True).start()
+        threading.Thread(target=_serve, args=(proxy, certificates), daemon=True).start()
         yield proxy
 
 
-def _serve(proxy: Proxy) -> None:
+def _serve(proxy: Proxy, certificates: ProxyCertificates) -> None:
     # However this thread ends, no tool may be left waiting at the port.
     with contextlib.closing(proxy):
         try:
             # Only here, so that its TLS and HTTP libraries are loaded while the tool starts.
             from dpip.client.proxy_server import ProxyServer  # noqa: PLC0415
 
-            ProxyServer(proxy).run()
+            ProxyServer(proxy, certificates).run()
         except (ImportError, OSError) as error:
             # A short command may have ended already, and removed the certificate.
             if not proxy.closed.is_set():

@@ -13,15 +13,13 @@ from dpip.base.http.urls import origin
 from dpip.base.system.processes import allow_open_files
 from dpip.base.system.sockets import interrupt, is_other_user
 from dpip.base.timeouts import Timeouts
-from dpip.client.certificates import server_context
 from dpip.client.proxy import USER
 from dpip.client.proxy_connections import is_tool, serve_index, serve_plain, serve_tunnel
 from dpip.client.proxy_messages import ProxiedRequest, own_response
 
 if TYPE_CHECKING:
-    import ssl
-
-    from dpip.client.proxy import Origin, Proxy
+    from dpip.client.certificates import ProxyCertificates
+    from dpip.client.proxy import Proxy
 
 MAX_CONNECTIONS = 512
 ACCEPT_PAUSE = 0.05
@@ -31,9 +29,10 @@ ACCEPT_PAUSE = 0.05
 class ProxyServer:
     """Serves each connection to a proxy in a thread. Raises OSError for an unusable certificate."""
 
-    def __init__(self, proxy: Proxy) -> None:
+    def __init__(self, proxy: Proxy, certificates: ProxyCertificates) -> None:
         self._proxy = proxy
-        self._context = server_context(proxy.certificate)
+        self._certificates = certificates
+        self._context = certificates.context()
         self._free_slots = threading.BoundedSemaphore(MAX_CONNECTIONS)
         """The connections that may still be accepted."""
         self._timeouts = Timeouts.from_environment()
@@ -91,11 +90,15 @@ class ProxyServer:
         if request.method != "CONNECT":
             serve_plain(self._proxy, client, request)
             return
-        place = origin(f"https://{request.target}")
-        if context := self._context_for(client, place, request):
-            serve_index(self._proxy, client, place, context)
+        proxy, place = self._proxy, origin(f"https://{request.target}")
+        # A company may have its npm registry on the host of its index, so both must hold.
+        if not (proxy.guards(place) and is_tool(proxy, client, request)):
+            serve_tunnel(proxy, client, place, request)
+        elif place in proxy.indexes or not proxy.takes_all_hosts:
+            serve_index(proxy, client, place, self._context)
         else:
-            serve_tunnel(self._proxy, client, place, request)
+            # The command's certificate names only the hosts that were known at its start.
+            serve_index(proxy, client, place, self._certificates.context(place[1]))
 
     def _admits(self, client: socket.socket, request: ProxiedRequest) -> bool:
         expected = basic(USER, self._proxy.password).encode()
@@ -105,16 +108,3 @@ class ProxyServer:
             return True
         # pip repeats its setting `proxy` on the command lines of builds, where all users see it.
         return not is_other_user(client.getpeername(), client.getsockname())
-
-    def _context_for(
-        self, client: socket.socket, place: Origin, request: ProxiedRequest
-    ) -> ssl.SSLContext | None:
-        """Return the context with which TLS for a host ends here; None for a tunnel."""
-        proxy = self._proxy
-        # A company may have its npm registry on the host of its index, so both must hold.
-        if not (proxy.guards(place) and is_tool(proxy, client, request)):
-            return None
-        if proxy.other_hosts and place not in proxy.indexes:
-            # The command's certificate names only the hosts that were known at its start.
-            return proxy.other_hosts.certificates.context(place[1])
-        return self._context

@@ -21,7 +21,7 @@ from cryptography.x509 import verification
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.system.keychain import trusted_in_keychains
-from dpip.client.certificates import Authority, certificate_for, trusted
+from dpip.client.certificates import Authority, ProxyCertificates, certificate_for, trusted
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
@@ -51,10 +51,10 @@ def test_certificates_meet_the_requirements_of_apple_and_rfc_5280(only: list[str
 
 
 def test_a_tool_that_leaves_after_the_handshake_is_named_and_gets_a_tunnel(tmp_path: Path) -> None:
-    certificate, index = certificate_for({HOST}, tmp_path), f"https://{HOST}"
-    context = ssl.create_default_context(cafile=certificate)
+    certificate, index = ProxyCertificates({HOST}, tmp_path, tmp_path), f"https://{HOST}"
+    context = ssl.create_default_context(cafile=certificate.path)
     settings = ToolSettings(ConnectionSettings())
-    with in_threads(Proxy(NodeAccess(index, "token"), [index], certificate, settings)) as proxy:
+    with in_threads(Proxy(NodeAccess(index, "token"), [index], settings), certificate) as proxy:
         url = urlsplit(proxy.url)
         for _ in range(2):
             assert not proxy.report.rejected

@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from dpip.client.named_files import NamedFiles
     from dpip.client.node_link import NodeLink
     from dpip.client.project_indexes import NamedIndex
-    from dpip.client.proxy import NodeAccess
     from dpip.client.proxy_report import ProxyReport
     from dpip.client.tool_settings import ToolSettings
     from dpip.settings import Settings
@@ -270,7 +269,8 @@ def environment_through_node(
     from dpip.client.ipc.relay_protocol import plan_headers
     from dpip.client.named_files import named_files
     from dpip.client.project_indexes import extra_indexes, find_links
-    from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
+    from dpip.client.proxy import NodeAccess, Proxy
+    from dpip.client.tool_settings import has_own_certificates, tool_settings
 
     loaded = settings.load(for_node=True)
     own = as_activated(words[0], {**os.environ, **variables})
@@ -291,7 +291,6 @@ def environment_through_node(
 
     # Now that the node runs, its answer counts. `_has_rules` reads the home, for when none does.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
-    upstream = plan["urls"][0]
     report.has_snapshots = plan["has_snapshots"]
     has_own_tls = has_own_certificates(command)
     known = _indexes_of_node(url, plan["urls"], loaded)
@@ -300,46 +299,42 @@ def environment_through_node(
         index for index in extra if _is_relayed(index, loaded, plan, has_own_tls=has_own_tls)
     ]
     direct = {index.url for index in extra} - {index.url for index in relayed}
-    # A command can also use an index that dpip has not found, such as one that a script names. For
-    # the rules to apply there too, the proxy takes all hosts but those that are known to be direct.
-    takes_all_hosts = has_routes or (has_rules and loaded.cache_extra_indexes)
-
     files, links = named_files(command), find_links(command)
     files.add_link_pages(links)
-    if files.link_pages and loaded.cache_extra_indexes and not has_own_tls:
-        # Only such a page says where its files are.
-        takes_all_hosts = True
-    run = ToolRun(command, loaded, link, has_rules, direct)
-    access = _access_for(words, link)
+    # A command can also use an index that dpip has not found, such as one that a script names. For
+    # the rules to apply there too, the proxy takes all hosts but those that are known to be direct.
+    # So it does with a page of links, which alone says where its files are.
+    needs_all_hosts = has_rules or (files.link_pages and not has_own_tls)
+    takes_all_hosts = has_routes or (needs_all_hosts and loaded.cache_extra_indexes)
+    # For one run of `pip install`, a page that was confirmed after its start is current, however
+    # often its builds ask. Any other command may run for hours, or upload a release and install it.
+    is_single_install = tuple(words[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(words)
+    origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
+    access = NodeAccess(url, link.token, time.time() if is_single_install else None, link.connect)
     with contextlib.ExitStack() as stack:
         for step in command_table.steps_around_tool():
-            stack.enter_context(step(run))
+            stack.enter_context(step(ToolRun(command, loaded, link, has_rules, direct)))
         # This runs after the proxy has ended, when the report is complete.
         stack.callback(_wait_until_stored, loaded, report)
-        proxy = through_node(
+        proxy = Proxy(
             access,
-            [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)],
-            Home(loaded.home.absolute()).tools,
-            own,
-            settings=connections,
+            origins,
+            connections,
+            with_file_hosts(relayed, plan["file_origins"]),
             report=report,
-            has_routes=has_routes,
             has_rules=has_rules,
-            is_package_tool=bool(command.tool),
-            extra=with_file_hosts(relayed, plan["file_origins"]),
-            uncached=[*direct, *links],
             exempt=direct if takes_all_hosts else None,
+            # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
+            expects_tools=bool(command.tool) or has_rules,
             named_files=files,
             locked=_locked_hashes(command, loaded, [*links, *(each.url for each in extra)]),
         )
-        environ = stack.enter_context(proxy)
-        # Variables that are set already, by the user or for the proxy, take precedence.
-        for name, value in _variables_for_locks(command, url, upstream).items():
-            environ.setdefault(name, value)
-        environ |= fewer_downloads(command)
-        if command.program == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
-            # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
-            del environ["REQUESTS_CA_BUNDLE"]
+        stack.enter_context(proxy.listener)
+        # With routes, tools may name the node itself: the proxy has the token for private packages.
+        others = [*direct, *links, *([url] if has_routes else [])]
+        tools = Home(loaded.home.absolute()).tools
+        environ = stack.enter_context(through_node(proxy, tools, own, others))
+        _add_variables(environ, command, url, plan["urls"][0])
         yield environ
 
 
@@ -381,17 +376,6 @@ def _go_without_node_or_raise(loaded: Settings, error: DpipError, fallback: str)
         raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
     else:
         raise error
-
-
-def _access_for(command: Sequence[str], link: NodeLink) -> NodeAccess:
-    """Return how the proxy of a command reaches the node."""
-    from dpip.client.proxy import NodeAccess
-
-    # For one run of `pip install`, a page that was confirmed after its start is current, however
-    # often its builds ask. Any other command may run for hours, or upload a release and install it.
-    is_single_install = tuple(command[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(command)
-    started = time.time() if is_single_install else None
-    return NodeAccess(link.node.url, link.token, started, connect=link.connect)
 
 
 def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -> set[str | None]:
@@ -445,15 +429,22 @@ def _hosts_of_files(
     return [url for url in usable if origin(url) not in map(origin, direct)]
 
 
-def _variables_for_locks(command: ToolCommand, node_url: str, upstream: str) -> dict[str, str]:
-    """Return variables that keep the node out of a lock file after `dpip setup`."""
+def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upstream: str) -> None:
+    """Add what certain tools need to the variables of the proxy. `url` is that of the node."""
     from dpip.client.environment import without_setup
+    from dpip.client.tool_settings import fewer_downloads, has_own_certificates
 
+    # After `dpip setup`, the node must be kept out of lock files. Variables that are set already,
+    # by the user or for the proxy, take precedence.
+    own, name = command.environ, next((word for word in command.words if word in REMOTE), "")
     if command.program in {"pipenv", "pip-compile"}:
-        return without_setup(node_url, upstream, command.environ)
-    is_lock = next((word for word in command.words if word in REMOTE), "") == "lock"
-    if is_lock and without_setup(node_url, upstream, command.environ):
+        environ |= without_setup(url, upstream, own) | environ
+    elif name == "lock" and without_setup(url, upstream, own):
         # `pip lock` writes down the links of its index. Asked at upstream's URL, behind the proxy,
         # it gets upstream's links, and the files still come from the node.
-        return {"PIP_INDEX_URL": upstream}
-    return {}
+        environ.setdefault("PIP_INDEX_URL", upstream)
+    environ |= fewer_downloads(command)
+    is_pdm = command.program == "pdm"
+    if is_pdm and has_own_certificates(command) and not own.get("REQUESTS_CA_BUNDLE"):
+        # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
+        del environ["REQUESTS_CA_BUNDLE"]

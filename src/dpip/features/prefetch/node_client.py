@@ -110,11 +110,11 @@ class PrefetchClient:
 
     def add_direct_url(self, url: str, sha256: str = "") -> None:
         """Let the node keep the archive at a URL once it is requested."""
-        self._proxy.add_direct_url(url, sha256)
+        self._proxy.named_files.add_direct(url, sha256)
 
     def store_link_page(self, url: str) -> None:
         """Let the node store a page of --find-links, if it can."""
-        self._proxy.add_link_pages([url])
+        self._proxy.named_files.add_link_pages([url])
         with suppress(DpipError):
             get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
         self.wait_for_pages()

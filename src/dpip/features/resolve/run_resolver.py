@@ -78,9 +78,9 @@ def open_resolver(
             proxy = stack.enter_context(
                 own_proxy(given.node, config.connection, indexes, offline=config.offline)
             )
-            proxy.add_link_pages(config.find_links)
+            proxy.named_files.add_link_pages(config.find_links)
             for url in given.urls():
-                proxy.add_direct_url(url)
+                proxy.named_files.add_direct(url)
             links = [each for each in config.find_links if each.startswith(("http:", "https:"))]
             proxy.set_locked(_locked_hashes(given, earlier), links)
             config = replace(config, connection=proxy.connection)
