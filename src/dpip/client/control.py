@@ -29,7 +29,6 @@ import os
 import subprocess
 import sys
 import threading
-import time
 from collections import Counter
 from functools import partial
 from hashlib import sha256
@@ -66,6 +65,7 @@ from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import (
     STARTED_WITH,
     RunningNode,
+    attempts,
     is_alive,
     is_locked,
     may_signal,
@@ -159,16 +159,17 @@ def ensure_running(settings: Settings) -> RunningNode:
         found = _settled(home)
         if found and Home(home).has_guests():
             found = _caught_up(home, found, with_pages=not has_other_users)
-        if found and found.variables is None:
-            return _shared(settings, found, may_restart=not has_other_users)
         has_our_variables = found is not None and found.variables == variables
         # After an upgrade of dpip, the old node will do while another install depends on it.
         if found and has_our_variables and (has_other_users or found.has_our_code()):
             return found
-        is_server = serves_others(home)
-        if found and is_server:
-            return _shared(settings, found, may_restart=not has_other_users)
-        if is_server or needs_port(home):
+        is_shared = (found is not None and found.variables is None) or serves_others(home)
+        if found and is_shared:
+            if not has_other_users and is_outdated(found):
+                found = _successor(home, found)
+            _require_same(settings, partial(Admin(home, found).get, "settings"))
+            return found
+        if is_shared or needs_port(home):
             # Others will use the node that is started here. So `DPIP_OFFLINE=1 dpip install` must
             # not leave them a node that differs from the settings in the file.
             _require_same(settings, lambda: comparable(saved(home)))
@@ -189,9 +190,9 @@ def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNod
             return node
     # It keeps its process and its lock, but writes a new record.
     timeouts = Timeouts.from_environment()
-    deadline = time.monotonic() + timeouts.node_stop + timeouts.node_start
-    while state(record) in {before, ""} and is_locked(home) and time.monotonic() < deadline:
-        time.sleep(0.02)
+    for _ in attempts(timeouts.node_stop + timeouts.node_start, 0.02):
+        if state(record) not in {before, ""} or not is_locked(home):
+            break
     return _settled(home)
 
 
@@ -207,22 +208,11 @@ def _in_use(node: RunningNode, variables: Mapping[str, str]) -> DpipError:
     return NodeInUse(message)
 
 
-def _shared(settings: Settings, node: RunningNode, *, may_restart: bool) -> RunningNode:
-    """Return a shared node, or its successor if it is outdated."""
-    if may_restart and is_outdated(node):
-        node = _successor(settings.home, node)
-    _require_same(settings, partial(Admin(settings.home, node).get, "settings"))
-    return node
-
-
 def _successor(home: Path, node: RunningNode) -> RunningNode:
     """Restart a node and return the new one; the same one if dpip cannot restart it."""
-    try:
-        start_again = relaunch(home, Admin(home, node))
-    except NotRestartable:
-        return node
-    stop(home)
-    return start_again()
+    with contextlib.suppress(NotRestartable):
+        node = stop_for_restart(home, Admin(home, node))()
+    return node
 
 
 def restart_if_outdated(home: Path) -> None:
@@ -292,9 +282,6 @@ def _as_user(home: Path) -> Iterator[bool]:
     Only one process at a time is inside the block.
     """
     folder, own = Home(home).node_users, f"{os.getpid()}.pid"
-    timeouts = Timeouts.from_environment()
-    # The process that has the lock may have to stop one node and start another.
-    deadline = time.monotonic() + timeouts.node_start + timeouts.node_stop
     with contextlib.ExitStack() as stack:
         # If the users cannot be listed, assume that there are some, so that no install loses its
         # node.
@@ -305,14 +292,7 @@ def _as_user(home: Path) -> Iterator[bool]:
             node = read_record(home)
             prepare(home, checks_format=not (node and node.has_our_code()))
             folder.mkdir(exist_ok=True)
-            while True:
-                try:
-                    stack.callback(try_lock(folder / "users.lock"))
-                    break
-                except TimeoutError:
-                    if time.monotonic() > deadline:
-                        raise
-                    time.sleep(0.01)
+            stack.callback(_take_turn(folder / "users.lock"))
             for path in folder.glob("*.pid"):
                 # That command has ended. The start time tells it from a later process with its ID.
                 if path.read_text() != start_time(int(path.stem)):
@@ -320,6 +300,16 @@ def _as_user(home: Path) -> Iterator[bool]:
             has_others = any(path.name != own for path in folder.glob("*.pid"))
             (folder / own).write_text(start_time(os.getpid()) or "")
         yield has_others
+
+
+def _take_turn(lock: Path) -> Callable[[], None]:
+    """Wait for a lock, and return what releases it. Raises OSError."""
+    timeouts = Timeouts.from_environment()
+    # The process that has the lock may have to stop one node and start another.
+    for _ in attempts(timeouts.node_start + timeouts.node_stop, 0.01):
+        with contextlib.suppress(TimeoutError):
+            return try_lock(lock)
+    raise TimeoutError(lock)
 
 
 _blocks: Counter[Path] = Counter()
@@ -433,11 +423,9 @@ def serves_others(home: Path) -> bool:
 
 def wait_for(home: Path) -> RunningNode | None:
     """Return the node of a home that another process is starting; None if it does not answer."""
-    deadline = time.monotonic() + Timeouts.from_environment().node_start
-    while time.monotonic() < deadline:
+    for _ in attempts(Timeouts.from_environment().node_start, 0.05):
         if (found := _answering(home)) is not None:
             return found
-        time.sleep(0.05)
     return None
 
 
@@ -468,7 +456,11 @@ def start(
         # The node prints "ready URL" once it listens, or else an error as JSON, and ends.
         ready = _line(child, Timeouts.from_environment().node_start)
         if not ready.startswith("ready "):
-            _give_up(child)
+            # A node that has failed is about to end, and may still be writing its error.
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                child.wait(1.0)
+            child.kill()
+            child.wait()
             errors.seek(0)
             error = _failure(errors.read().decode("utf-8", "replace"))
             if isinstance(error, PortTaken) and needs_port(settings.home):
@@ -497,26 +489,30 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
     return arguments
 
 
-def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
-    """Return a function that starts a node as this one was started, for after it has stopped.
+def stop_for_restart(home: Path, admin: Admin) -> Callable[[], RunningNode]:
+    """Stop a node, and return a function that starts one as this one was started.
 
-    Raises NotRestartable, and UsageError if the settings are invalid.
+    Raises NotRestartable, and UsageError if the settings are invalid: then the node goes on. Also
+    raises the errors of `stop`.
     """
-    try:
-        launch = admin.get("launch")
-    except NotRunning:
-        # A node that hangs, or is too old for the question, needs a restart most of all.
-        return _relaunch_process(home, admin.node)
-    if launch is None:
-        raise _not_in_background(admin.node)
-    # Commands that are running know the node by its port.
-    port = {"port": urlsplit(admin.node.url).port} if launch["any_port"] else {}
-    flags = as_arguments(launch["flags"] | port)
-    return partial(start, Settings(home=home), flags, launch["environ"])
+    if (launch := _launch_of(home, admin)) is None:
+        raise NotRestartable(
+            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
+        )
+    stop(home)
+    return partial(start, Settings(home=home), *launch)
 
 
-def _relaunch_process(home: Path, node: RunningNode) -> Callable[[], RunningNode]:
-    """Like `relaunch`, from what the system knows of the process."""
+def _launch_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] | None:
+    """Return the flags and variables of a node; None if `start` has not started it."""
+    node = admin.node
+    with contextlib.suppress(NotRunning):
+        if (launch := admin.get("launch")) is None:
+            return None
+        # Commands that are running know the node by its port.
+        port = {"port": urlsplit(node.url).port} if launch["any_port"] else {}
+        return as_arguments(launch["flags"] | port), launch["environ"]
+    # A node that hangs, or is too old for the question, needs a restart most of all.
     if (found := launch_of(node.pid) if may_signal(home, node) else None) is None:
         raise NotRestartable(
             f"the node (process {node.pid}) does not say how it was started",
@@ -524,15 +520,9 @@ def _relaunch_process(home: Path, node: RunningNode) -> Callable[[], RunningNode
         )
     (_, *words), environ = found
     if words[: len(_RUN)] != _RUN or "--home" not in words:
-        raise _not_in_background(node)
+        return None
     # `start` puts the flags after `--home DIR`.
-    return partial(start, Settings(home=home), words[words.index("--home") + 2 :], environ)
-
-
-def _not_in_background(node: RunningNode) -> NotRestartable:
-    return NotRestartable(
-        f"the node (process {node.pid}) runs in a terminal or under a service manager"
-    )
+    return words[words.index("--home") + 2 :], environ
 
 
 def stop(home: Path) -> RunningNode:
@@ -562,21 +552,11 @@ def stop(home: Path) -> RunningNode:
 
 
 def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
-    deadline = time.monotonic() + seconds
-    has_start_times = node.started and this_process()[1]
-
-    def is_running() -> bool:
-        if has_start_times:
-            return is_alive(node)
-        # Where the system does not say when a process started, as on Linux without /proc, the ID
-        # alone proves nothing. But the node holds the lock of its home while it runs.
-        return is_locked(home)
-
-    while is_running():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.02)
-    return True
+    if node.started and this_process()[1]:
+        return any(not is_alive(node) for _ in attempts(seconds, 0.02))
+    # Where the system does not say when a process started, as on Linux without /proc, the ID alone
+    # proves nothing. But the node holds the lock of its home while it runs.
+    return any(not is_locked(home) for _ in attempts(seconds, 0.02))
 
 
 def health_of(home: Path, node: RunningNode) -> dict[str, Any]:
@@ -650,17 +630,14 @@ def _settled(home: Path) -> RunningNode | None:
 
     Raises NotRunning if it neither answers nor ends.
     """
-    deadline = time.monotonic() + Timeouts.from_environment().node_settling
-    while (recorded := read_record(home)) is not None:
+    for _ in attempts(Timeouts.from_environment().node_settling, 0.05):
+        if (recorded := read_record(home)) is None:
+            return None
         resume_if_suspended(home, recorded)
         if (found := _answering(home)) is not None:
             return found
-        if time.monotonic() > deadline:
-            raise NotRunning(
-                f"the node (process {recorded.pid}) does not answer", hint=RESTART_HINT
-            )
-        time.sleep(0.05)
-    return None
+        pid = recorded.pid
+    raise NotRunning(f"the node (process {pid}) does not answer", hint=RESTART_HINT)
 
 
 def _line(child: subprocess.Popen[bytes], timeout: float) -> str:
@@ -677,15 +654,6 @@ def _line(child: subprocess.Popen[bytes], timeout: float) -> str:
     reading.start()
     reading.join(timeout)
     return lines[-1].decode("utf-8", "replace").strip()
-
-
-def _give_up(child: subprocess.Popen[bytes]) -> None:
-    try:
-        # A node that has failed is about to end, and may still be writing its error.
-        child.wait(1.0)
-    except subprocess.TimeoutExpired:
-        child.kill()
-        child.wait()
 
 
 def _failure(output: str) -> DpipError:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base import toml_files
-from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
+from dpip.base.errors import AlreadyRunning, DpipError, UsageError
 from dpip.base.http.addresses import parse_networks
 from dpip.base.output import OutputFile
 from dpip.cli import command_table
@@ -22,7 +22,7 @@ from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
-from dpip.home import Home, prepare
+from dpip.home import Home, disk_errors, prepare
 
 if TYPE_CHECKING:
     import argparse
@@ -149,11 +149,10 @@ def apply(home: Path, name: str, before: bytes) -> None:
     if not (names := ", ".join(found["need_restart"])):
         return
     try:
-        start_again = control.relaunch(home, admin)
+        start_again = control.stop_for_restart(home, admin)
     except control.NotRestartable as error:
         sys.stderr.write(f"warning: restart the node to apply {names}: {error.message}\n")
         return
-    control.stop(home)
     try:
         node = start_again()
     except AlreadyRunning:
@@ -171,11 +170,8 @@ def apply(home: Path, name: str, before: bytes) -> None:
 def _write(home: Path, data: bytes) -> None:
     path = Home(home).config
     prepare(home)
-    try:
-        with OutputFile(path, private=True) as file:
-            file.write(data)
-    except OSError as error:
-        raise HomeNotWritable(f"cannot write {path}: {error.strerror or error}") from None
+    with disk_errors(path), OutputFile(path, private=True) as file:
+        file.write(data)
 
 
 def _plain(value: Any) -> Any:

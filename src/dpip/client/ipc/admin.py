@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import json
 import socket
-import time
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode, urlsplit
 
@@ -19,7 +18,7 @@ from dpip.base.http.node_proof import NotOurNode, require_proof
 from dpip.base.timeouts import Timeouts
 from dpip.client.ipc.messages import request
 from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.process import is_locked, read_record, resume_if_suspended
+from dpip.client.ipc.process import attempts, is_locked, read_record, resume_if_suspended
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -56,15 +55,12 @@ class Admin:
         A node locks its home before it reads anything. So after None, any node will see what was
         written before. Raises NodeUnreachable.
         """
-        deadline = time.monotonic() + Timeouts.from_environment().node_settling
-        while True:
+        for _ in attempts(Timeouts.from_environment().node_settling, 0.05):
             if (node := read_record(home)) is not None and _is_listening(node.url):
                 return cls(home, node)
             if node is None and not is_locked(home):
                 return None
-            if time.monotonic() > deadline:
-                raise NodeUnreachable(f"a node is using {home}, but cannot be reached")
-            time.sleep(0.05)
+        raise NodeUnreachable(f"a node is using {home}, but cannot be reached")
 
     def get(self, name: str, /, **arguments: object) -> Any:
         """Ask a question. Arguments are sent as text."""

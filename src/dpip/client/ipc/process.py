@@ -12,6 +12,7 @@ import json
 import os
 import sys
 import time
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -50,6 +51,15 @@ class RunningNode(NamedTuple):
         if self.version != __version__:
             return False
         return self.code_state == code_state() or self.code_digest == code_digest()
+
+
+def attempts(seconds: float, pause: float) -> Iterator[None]:
+    """Yield at once, and again after each pause, until the seconds have passed."""
+    deadline = time.monotonic() + seconds
+    yield
+    while time.monotonic() <= deadline:
+        time.sleep(pause)
+        yield
 
 
 @contextlib.contextmanager
@@ -142,7 +152,6 @@ def _places(home: Path) -> list[Path]:
 
 def temporary_home(home: Path) -> Path:
     """Return the directory for the copy of a read-only home, see `stores.py`."""
-    import hashlib
     import tempfile
 
     try:
@@ -150,7 +159,7 @@ def temporary_home(home: Path) -> Path:
     except FileNotFoundError:
         # /tmp is read-only as well; these are in memory.
         folder = os.environ.get("XDG_RUNTIME_DIR") or "/dev/shm"
-    name = hashlib.sha256(os.fsencode(home.resolve())).hexdigest()[:16]
+    name = sha256(os.fsencode(home.resolve())).hexdigest()[:16]
     return Path(folder) / f"dpip-{user_id()}-{name}"
 
 

@@ -19,7 +19,7 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control
 from dpip.client.ipc.admin import Admin, NodeUnreachable
-from dpip.client.ipc.process import is_locked, read_record
+from dpip.client.ipc.process import RunningNode, is_locked, read_record
 from dpip.home import Home
 
 _FLAGS = ("home", "host", "port", "index_url", "offline", "name", "first_contact")
@@ -68,11 +68,11 @@ def run(args: argparse.Namespace) -> int:
         from dpip.node.run import run as run_node  # noqa: PLC0415 - slow
 
         return run_node(config, Launch(flags, args.background), build)
-    if args.action == "start":
-        return _start(config, flags, as_json=args.json)
-    if args.action == "restart":
-        return _restart(config, as_json=args.json)
-    return _copy(config, args)
+    if args.action in {"backup", "restore"}:
+        return _copy(config, args)
+    node = _start(config, flags) if args.action == "start" else _restart(config)
+    print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=args.json)
+    return 0
 
 
 def settings_in(args: argparse.Namespace) -> dict[str, Any]:
@@ -139,7 +139,7 @@ def _add_settings(command: argparse.ArgumentParser) -> None:
     )
 
 
-def _start(config: settings.Settings, flags: dict[str, object], *, as_json: bool) -> int:
+def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
     found = read_record(config.home)
     if found is not None and found.variables is not None:
         # It has started by itself, so it has no options, and any command may restart it.
@@ -147,32 +147,22 @@ def _start(config: settings.Settings, flags: dict[str, object], *, as_json: bool
         found = read_record(config.home)
     if found is not None:
         raise AlreadyRunning(f"a node already runs at {found.url} (process {found.pid})")
-    node = control.start(config, control.as_arguments(flags))
-    print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
-    return 0
+    return control.start(config, control.as_arguments(flags))
 
 
-def _restart(config: settings.Settings, *, as_json: bool) -> int:
+def _restart(config: settings.Settings) -> RunningNode:
     if (admin := Admin.find(config.home)) is None:
-        return _start(config, {}, as_json=as_json)
-    start_again = control.relaunch(config.home, admin)
-    control.stop(config.home)
-    node = start_again()
+        return _start(config, {})
+    node = control.stop_for_restart(config.home, admin)()
     if not config.index_url and is_of_one_command(config.url):
-        _warn_of_other_index(config, node.url, Admin(config.home, node).get("upstream"))
-    print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
-    return 0
-
-
-def _warn_of_other_index(
-    config: settings.Settings, node_url: str, upstream: dict[str, Any]
-) -> None:
-    if not is_upstream(config, node_url, upstream):
-        url = without_credentials(upstream["url"])
-        sys.stderr.write(
-            f"warning: the node keeps its upstream {url}, while pip has another index here; to"
-            " change that, run `dpip node stop` and `dpip node start`\n"
-        )
+        upstream = Admin(config.home, node).get("upstream")
+        if not is_upstream(config, node.url, upstream):
+            url = without_credentials(upstream["url"])
+            sys.stderr.write(
+                f"warning: the node keeps its upstream {url}, while pip has another index here; to"
+                " change that, run `dpip node stop` and `dpip node start`\n"
+            )
+    return node
 
 
 def _stop(home: Path, as_json: bool) -> int:
