@@ -4,7 +4,7 @@ import os
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple, get_args
+from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 
 from dpip.base.errors import UsageError
 from dpip.base.invitation import Invitation
@@ -148,10 +148,17 @@ class _Kind(NamedTuple):
     """A type of setting: its name in errors, how text becomes a value, and its bounds."""
 
     description: str
-    parse: Callable[[str], object]
+    parse: Callable[[str], Any]
     lowest: float = 0
     highest: float = float("inf")
     """For a list, this limits the number of its items."""
+
+
+_UNITS: dict[Callable[[str], Any], tuple[str, ...]] = {
+    parse_size: ("TiB", "TB", "GiB", "GB", "MiB", "MB", "KiB", "kB", "B"),
+    parse_seconds: ("d", "h", "m", "s"),
+}
+"""By the parser of a setting: the units in which it is shown, the largest first."""
 
 
 Directory = Annotated[Path, _Kind("a path", Path)]
@@ -285,7 +292,7 @@ class Settings(NamedTuple):
 
 def load(
     flags: Mapping[str, Any] | None = None,
-    environ: Mapping[str, str] | None = None,
+    environ: Mapping[str, str] = os.environ,
     *,
     for_node: bool = False,
 ) -> Settings:
@@ -295,12 +302,11 @@ def load(
     Raises UsageError for an unknown setting or an invalid value.
     """
     given = {key: value for key, value in (flags or {}).items() if value is not None}
-    environ = os.environ if environ is None else environ
     home = find_home(given.get("home"), environ)
     in_file = from_file(Home(home).config)
     if Home(home).is_guest:
         in_file = {name: value for name, value in in_file.items() if name not in _OF_THE_KEEPER}
-    merged = {**in_file, **_from_environment(environ), **given}
+    merged = {**in_file, **from_environment(environ), **given}
     merged["home"] = str(home)
     values = {key: coerce(key, value) for key, value in merged.items()}
     # Only now, so that invalid settings leave the home as it is.
@@ -325,9 +331,9 @@ def as_text(name: str, value: Any) -> str:
     """Return the value of a setting as one would write it for `dpip config set`."""
     if value is None:
         return ""
-    if units := _units(name):
-        for unit, scale in units:
-            if value and value % scale == 0:
+    if (parse := _kind_of(name).parse) in _UNITS:
+        for unit in _UNITS[parse]:
+            if value and value % (scale := parse(f"1{unit}")) == 0:
                 return f"{int(value // scale)}{unit}"
         return str(value) if value else "0"
     if isinstance(value, bool):
@@ -339,7 +345,7 @@ def as_text(name: str, value: Any) -> str:
 
 def has_unit(name: str) -> bool:
     """Return whether a setting is a number of bytes or seconds, which is written with a unit."""
-    return bool(_units(name))
+    return _kind_of(name).parse in _UNITS
 
 
 def is_quantity(name: str) -> bool:
@@ -347,18 +353,8 @@ def is_quantity(name: str) -> bool:
     return has_unit(name) or Settings.__annotations__[name] is Duration
 
 
-def _is_size(name: str) -> bool:
-    """Return whether a setting is a number of bytes."""
-    return Settings.__annotations__[name] in (Size, PositiveSize, OptionalSize)
-
-
-def _units(name: str) -> tuple[tuple[str, int], ...]:
-    """Return the units in which a setting is shown, the largest first."""
-    if _is_size(name):
-        sizes = ("TiB", "TB", "GiB", "GB", "MiB", "MB", "KiB", "kB", "B")
-        return tuple((unit, parse_size(f"1{unit}")) for unit in sizes)
-    is_duration = Settings.__annotations__[name] in (Seconds, Timeout)
-    return (("d", 86400), ("h", 3600), ("m", 60), ("s", 1)) if is_duration else ()
+def _kind_of(name: str) -> _Kind:
+    return cast("_Kind", get_args(Settings.__annotations__[name])[1])
 
 
 def find_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.environ) -> Path:
@@ -372,26 +368,17 @@ def names() -> tuple[str, ...]:
     return tuple(name for name in Settings.__annotations__ if name != "timeouts")
 
 
-def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
-    return {
-        key: environ[ENVIRONMENT_PREFIX + key.upper()]
-        for key in names()
-        if environ.get(ENVIRONMENT_PREFIX + key.upper())
-    }
+def from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
+    """Return the settings that variables give, as text."""
+    texts = {name: environ.get(ENVIRONMENT_PREFIX + name.upper()) for name in names()}
+    return {name: text for name, text in texts.items() if text}
 
 
 def origins(home: Path) -> dict[str, str]:
     """Return where the value of each setting comes from: "environment", "file" or "default"."""
-    from_environment = _from_environment(os.environ)
-    in_file = from_file(Home(home).config)
-    return {
-        name: "environment"
-        if name in from_environment
-        else "file"
-        if name in in_file
-        else "default"
-        for name in names()
-    }
+    found = dict.fromkeys(names(), "default")
+    found |= dict.fromkeys(from_file(Home(home).config), "file")
+    return found | dict.fromkeys(from_environment(os.environ), "environment")
 
 
 def from_file(path: Path) -> dict[str, Any]:
@@ -434,7 +421,7 @@ def coerce(name: str, value: Any) -> Any:
     value_type, kind = get_args(Settings.__annotations__[name])
     try:
         parsed = kind.parse(value) if isinstance(value, str) else value
-        if _is_size(name) and str(value).strip().isdecimal() and 0 < parsed < 10**6:
+        if kind.parse is parse_size and str(value).strip().isdecimal() and 0 < parsed < 10**6:
             # Nobody means 20 bytes, and such a limit would empty the store.
             hint = f"add a unit, as in {parsed}MB or {parsed}GB"
             raise UsageError(f"{value!r} would be a number of bytes", hint=hint)

@@ -74,7 +74,7 @@ from dpip.client.ipc.process import (
     this_process,
 )
 from dpip.home import Home, prepare
-from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, names, saved
+from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, from_environment, names, saved
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -251,11 +251,8 @@ def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) 
     """Raise SettingsDiffer if a variable differs from the setting of the shared node."""
     # Only variables count. A shared node may well differ from the file, as after `dpip node start
     # --offline`: the user has started it that way.
-    asked = {
-        name: value
-        for name, value in comparable(settings).items()
-        if name not in _HARMLESS and os.environ.get(ENVIRONMENT_PREFIX + name.upper())
-    }
+    given = from_environment(os.environ).keys() - _HARMLESS
+    asked = {name: value for name, value in comparable(settings).items() if name in given}
     if not asked:
         return  # the usual case, which needs no request to the node
     if differing := sorted(asked.items() - of_node().items()):
