@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.urls import origin, without_credentials
@@ -24,26 +23,23 @@ PROXY_VARIABLE = "UV_PROXY_INDEX"
 """uv's proxy indexes, each as NAME=URL. An older uv ignores it."""
 
 
-@dataclass(frozen=True, slots=True)
-class PlainTool:
+class PlainTool(NamedTuple):
     """Whether a tool uses the node without dpip; if not, `reason` says why, and what to do."""
 
     tool: str
     uses_node: bool
     reason: str = ""
 
+    def unless(self, obstacle: str) -> PlainTool:
+        """Return the tool, which does not use the node after all if there is an obstacle."""
+        return PlainTool(self.tool, False, obstacle) if self.uses_node and obstacle else self
 
-@dataclass(frozen=True, slots=True)
-class UvProgram:
+
+class UvProgram(NamedTuple):
     """A uv that is installed or locked. `version` is None if it does not tell."""
 
     path: str
     version: tuple[int, ...] | None
-
-    @property
-    def is_too_old(self) -> bool:
-        """Whether it has no proxy indexes."""
-        return self.is_older_than(FIRST_UV)
 
     def is_older_than(self, version: tuple[int, ...]) -> bool:
         """Return whether it is known to be older than a version."""
@@ -57,7 +53,7 @@ class UvProgram:
 
 def broken_uv(program: UvProgram, documents: Sequence[Mapping[str, Any]]) -> PlainTool | None:
     """Return why a uv cannot read its configuration files; None if it can."""
-    if not (program.is_too_old and any("proxy-index" in each for each in documents)):
+    if not (program.is_older_than(FIRST_UV) and any("proxy-index" in each for each in documents)):
         return None
     reason = (
         f"{program.name} stops at the key proxy-index in uv.toml: update it to {FIRST_UV_TEXT} or"
@@ -83,16 +79,16 @@ def proxy_variable(name: str, key: str) -> str:
 def plain_pip(pip: PipSettings, node_url: str) -> PlainTool:
     """Return whether pip uses the node."""
     index = pip.get("index-url")
-    if pip.get("no-index"):
-        return PlainTool("pip", uses_node=False, reason="its setting no-index forbids all indexes")
-    if index is None:
-        return PlainTool("pip", uses_node=False, reason=f"it is not set up: {SETUP}")
-    if not _is_at(node_url, index):
-        reason = f"it uses {without_credentials(index)}, see `pip config debug`: {SETUP}"
-        return PlainTool("pip", uses_node=False, reason=reason)
     more = " ".join(map(without_credentials, (pip.get("extra-index-url") or "").split()))
-    reason = f"it also uses {more}: see `dpip rules route`" if more else ""
-    return PlainTool("pip", uses_node=not more, reason=reason)
+    if pip.get("no-index"):
+        reason = "its setting no-index forbids all indexes"
+    elif index is None:
+        reason = f"it is not set up: {SETUP}"
+    elif not _is_at(node_url, index):
+        reason = f"it uses {without_credentials(index)}, see `pip config debug`: {SETUP}"
+    else:
+        reason = f"it also uses {more}: see `dpip rules route`" if more else ""
+    return PlainTool("pip", uses_node=not reason, reason=reason)
 
 
 def plain_uv(
@@ -108,12 +104,10 @@ def plain_uv(
     `documents` are its configuration files, those first that have priority. `script` is the
     command that sets the variables of `dpip setup`, if that has written any.
     """
-    proxies = [
-        {"url": url, "proxy-for": environ.get(proxy_variable(name, "proxy-for"))}
-        for name, _, url in (
-            word.partition("=") for word in environ.get(PROXY_VARIABLE, "").split()
-        )
-    ]
+    proxies: list[dict[str, Any]] = []
+    for word in environ.get(PROXY_VARIABLE, "").split():
+        name, _, url = word.partition("=")
+        proxies.append({"url": url, "proxy-for": environ.get(proxy_variable(name, "proxy-for"))})
     if environ.get("UV_NO_CONFIG"):
         # Of all indexes, uv knows only the public one without its configuration.
         if len(proxies) != 1:
@@ -130,9 +124,9 @@ def plain_uv(
     for document in documents:
         named += [row.get("url") for row in rows(document, "index") if row.get("default")]
         named.append(document.get("index-url"))
-    default = next((str(url) for url in named if url), None)
+    default = next(map(str, filter(None, named)), None)
     if default is None or default.rstrip("/") in proxied:
-        if program is not None and program.is_too_old:
+        if program is not None and program.is_older_than(FIRST_UV):
             reason = f"{program.name}: {passing_uv(program).reason}"
         elif proxied:
             reason = ""

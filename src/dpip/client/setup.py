@@ -23,9 +23,8 @@ import os
 import re
 import subprocess
 import tomllib
-from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from dpip.base import output
@@ -69,6 +68,7 @@ if TYPE_CHECKING:
 FILE_STOPS = f"stops every uv older than {FIRST_UV_TEXT}, also one that a project pins"
 """What the user agrees to with `UvWay.FILE`."""
 _NAME_IN_VARIABLES = "dpip"
+_SITE_PACKAGES = ("lib/python*/site-packages", "Lib/site-packages")
 
 
 class UvWay(enum.StrEnum):
@@ -78,8 +78,7 @@ class UvWay(enum.StrEnum):
     FILE = "file"
 
 
-@dataclass(frozen=True, slots=True)
-class ConfigChange:
+class ConfigChange(NamedTuple):
     """The new text of a file for a tool. Without a path, the tool is not set up: `reason`."""
 
     tool: str
@@ -183,8 +182,19 @@ def _for_uv(
     text = add(read(path), "", values if way is UvWay.FILE else {"index": values["index"]})
     change = toml_change("uv", path, text, f"{path} names indexes itself; use `dpip run -- uv`")
     yield change
-    if change.path is not None:
-        yield from _for_shells(scope, environ, uv_variables(url, indexes), way)
+    if change.path is None:
+        return
+    # Shells set the variables. With `FILE`, what an earlier setup has added for that is undone.
+    script = shell_files.script_path(scope, environ)
+    added = {script: shell_files.script_lines(uv_variables(url, indexes))}
+    for path in shell_files.startup_files(scope, environ):
+        added[path] = [shell_files.startup_line(path, script)]
+    for path, lines in added.items():
+        text = read(path)
+        if way is UvWay.VARIABLES:
+            yield ConfigChange("uv", path, add_line(text, *lines))
+        elif is_changed(text):
+            yield ConfigChange("uv", path, restore(text))
 
 
 def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
@@ -209,22 +219,6 @@ def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:
     if environ.get(PROXY_VARIABLE, "").partition("=")[0] not in {"", _NAME_IN_VARIABLES}:
         return f"you have set {PROXY_VARIABLE} yourself; use `dpip run -- uv`"
     return ""
-
-
-def _for_shells(
-    scope: str, environ: Mapping[str, str], variables: Mapping[str, str], way: UvWay
-) -> Iterator[ConfigChange]:
-    """Yield the changes by which shells set the variables; for `FILE`, those that undo that."""
-    script = shell_files.script_path(scope, environ)
-    added = {script: shell_files.script_lines(variables)}
-    for path in shell_files.startup_files(scope, environ):
-        added[path] = [shell_files.startup_line(path, script)]
-    for path, lines in added.items():
-        text = read(path)
-        if way is UvWay.VARIABLES:
-            yield ConfigChange("uv", path, add_line(text, *lines))
-        elif is_changed(text):
-            yield ConfigChange("uv", path, restore(text))
 
 
 def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str]:
@@ -319,13 +313,12 @@ def _uv_version(program: str) -> tuple[int, ...] | None:
 
 def project_uvs(folder: Path) -> list[UvProgram]:
     """Return each version of uv that a project has in its `.venv` or its lock file, as for tox."""
-    places = ("lib/python*/site-packages", "Lib/site-packages")
-    installed = (each for at in places for each in folder.glob(f".venv/{at}/uv-*.dist-info"))
-    locked = (
-        row for row in rows(read_toml(folder / "uv.lock"), "package") if row.get("name") == "uv"
-    )
-    found = {_version_in(str(row.get("version"))): "uv.lock" for row in locked}
-    found |= {_version_in(each.name): ".venv" for each in installed}
+    locked = rows(read_toml(folder / "uv.lock"), "package")
+    versions = (str(row.get("version")) for row in locked if row.get("name") == "uv")
+    found = dict.fromkeys(map(_version_in, versions), "uv.lock")
+    for place in _SITE_PACKAGES:
+        for each in folder.glob(f".venv/{place}/uv-*.dist-info"):
+            found[_version_in(each.name)] = ".venv"
     return [UvProgram(str(folder / name), version) for version, name in found.items()]
 
 
@@ -357,33 +350,25 @@ def has_mirror_plugin(program: Path) -> bool:
     """Return whether the environment of a poetry has the plugin for mirrors."""
     # pipx puts a link on PATH, which leads to `bin/poetry` in the environment.
     root = program.resolve().parent.parent
-    places = ("lib/python*/site-packages", "Lib/site-packages")
-    return any(any(root.glob(f"{place}/poetry_plugin_pypi_mirror*")) for place in places)
+    return any(any(root.glob(f"{place}/poetry_plugin_pypi_mirror*")) for place in _SITE_PACKAGES)
 
 
 def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
     """Yield for each installed tool whether it uses a node in a folder without dpip."""
     pip = pip_settings(environ, environment=project_environment(folder, environ))
-    for found in (plain_pip(pip, node_url), *_other_tools(folder, environ, node_url)):
-        problem = proxy_problem(environ, node_url, pip if found.tool == "pip" else None)
-        # A tool that is set up still misses the node if it sends its requests to a proxy, to which
-        # 127.0.0.1 is another machine.
-        if found.uses_node and problem:
-            yield PlainTool(found.tool, uses_node=False, reason=problem)
-        else:
-            yield found
-
-
-def _other_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
+    # A tool that is set up still misses the node if it sends its requests to a proxy, to which
+    # 127.0.0.1 is another machine.
+    yield plain_pip(pip, node_url).unless(proxy_problem(environ, node_url, pip))
+    problem = proxy_problem(environ, node_url)
     for tool in ("uv", "poetry", "pdm", "pipenv", "hatch"):
         program = find_program(tool, path=environ.get("PATH"))
         if program is None:
             continue
         if tool == "uv":
-            yield from _plain_uvs(folder, environ, node_url)
+            yield from (uv.unless(problem) for uv in _plain_uvs(folder, environ, node_url))
         elif tool == "poetry":
-            has_plugin = has_mirror_plugin(Path(program))
-            yield plain_poetry(read_toml(poetry_file(environ)), node_url, has_plugin=has_plugin)
+            document, has_plugin = read_toml(poetry_file(environ)), has_mirror_plugin(Path(program))
+            yield plain_poetry(document, node_url, has_plugin=has_plugin).unless(problem)
         else:
             yield PlainTool(tool, uses_node=False, reason=f"use `dpip run -- {tool}`")
 
@@ -403,7 +388,7 @@ def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Itera
     found = plain_uv(documents, environ, node_url, program=next(iter(on_path), None), script=script)
     yield found
     if found.uses_node:
-        yield from (passing_uv(uv) for uv in programs if uv.is_too_old)
+        yield from (passing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV))
 
 
 def read(path: Path) -> str:

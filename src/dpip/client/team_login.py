@@ -43,14 +43,11 @@ def with_logins(
     planned: Iterable[ConfigChange], team: Invitation, environ: Mapping[str, str]
 ) -> list[ConfigChange]:
     """Return the changes for a user's account, with the logins for its team."""
-    changes = [_for_poetry(each, team) if each.tool == "poetry" else each for each in planned]
-    path = uv_configuration("user", environ)
-    for_uv = next((each for each in changes if each.path == path), None)
-    if for_uv is None:
-        if path.exists() and not path.is_file():
-            return changes
-        return [*changes, _for_uv(ConfigChange(UV_LOGIN, path, restore(read(path))), team)]
-    return [_for_uv(each, team) if each is for_uv else each for each in changes]
+    changes, path = list(planned), uv_configuration("user", environ)
+    if all(each.path != path for each in changes) and (path.is_file() or not path.exists()):
+        changes.append(ConfigChange(UV_LOGIN, path, restore(read(path))))
+    changes = [_for_uv(each, team) if each.path == path else each for each in changes]
+    return [_for_poetry(each, team) if each.tool == "poetry" else each for each in changes]
 
 
 def _for_uv(change: ConfigChange, team: Invitation) -> ConfigChange:

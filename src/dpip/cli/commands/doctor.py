@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import dataclasses
-import json
 import os
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip import settings
-from dpip.base.errors import NotRunning, PortTaken
+from dpip.base.errors import NotRunning
 from dpip.base.http.pip_config import environment_python
 from dpip.base.system.places import PYTHON
 from dpip.cli import command_table
 from dpip.cli.arguments import add_home, add_json
-from dpip.cli.commands.setup import SetupRecord, require_port
+from dpip.cli.commands.setup import SetupRecord, port_problem
 from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
 from dpip.client import control, service
@@ -26,9 +23,6 @@ from dpip.home import check_format
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterable, Iterator
-
-    from dpip.client.plain_tools import PlainTool
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -52,26 +46,24 @@ def run(args: argparse.Namespace) -> int:
     set_up = {tool.tool for tool in tools if tool.uses_node}
     if record.node:
         set_up |= {"pip", "uv"}
-    if record.port:
-        tools = _unless_port_taken(tools, config._replace(port=record.port))
+    if record.port and (taken := port_problem(config._replace(port=record.port))):
+        tools = [tool.unless(f"{taken}: {control.SETUP_HINT}") for tool in tools]
     if node_url is None or urlsplit(node_url).port != urlsplit(used).port:
-        tools = _not_reaching(tools, f"it is set up, but the node does not answer at {used}")
+        obstacle = f"it is set up, but the node does not answer at {used}"
+        tools = [tool.unless(obstacle) for tool in tools]
     of_folder = [examine(config) for examine in command_table.doctor_of_folder()]
     failed = any(not tool.uses_node for tool in tools if tool.tool in set_up)
     failed = failed or bool(problem) or any(each.failed for each in (*of_home, *of_folder))
-    if args.json:
-        report = {
-            "node": node_url,
-            "node_problem": problem,
-            **{key: value for each in of_home for key, value in each.facts.items()},
-            "python": str(python),
-            "home": str(config.home),
-            "default_index": list(settings.default_index()),
-            "tools": [dataclasses.asdict(tool) for tool in tools],
-            **{key: value for each in of_folder for key, value in each.facts.items()},
-        }
-        sys.stdout.write(json.dumps(report) + "\n")
-        return int(failed)
+    report = {
+        "node": node_url,
+        "node_problem": problem,
+        **{key: value for each in of_home for key, value in each.facts.items()},
+        "python": str(python),
+        "home": str(config.home),
+        "default_index": list(settings.default_index()),
+        "tools": [tool._asdict() for tool in tools],
+        **{key: value for each in of_folder for key, value in each.facts.items()},
+    }
     start = "run `dpip node start`" if record.port else "it starts with the first install"
     node = node_url or problem or f"not running ({start})"
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
@@ -82,34 +74,13 @@ def run(args: argparse.Namespace) -> int:
     if shipped := ", ".join(settings.default_index()):
         lines.append(f"note:    this build of dpip comes with the published index {shipped}")
     lines += [line for each in of_home for line in each.lines]
-    lines += _plain(tools)
-    lines += [line for each in of_folder for line in each.lines]
-    # Files of a repository could otherwise rewrite the terminal.
-    print_result(None, *map(printable_lines, lines), as_json=False, is_prose=True)
-    return int(failed)
-
-
-def _unless_port_taken(tools: list[PlainTool], config: settings.Settings) -> list[PlainTool]:
-    """Return the tools, none of which reaches the node if another process has its port."""
-    try:
-        require_port(config)
-    except PortTaken as error:
-        return _not_reaching(tools, f"{error.message}: {error.hint}")
-    return tools
-
-
-def _not_reaching(tools: list[PlainTool], reason: str) -> list[PlainTool]:
-    return [
-        dataclasses.replace(tool, uses_node=False, reason=reason) if tool.uses_node else tool
-        for tool in tools
-    ]
-
-
-def _plain(tools: Iterable[PlainTool]) -> Iterator[str]:
-    """Yield which tools use the node when they are run without dpip."""
     for tool in tools:
         uses = "uses the node" if tool.uses_node else "does not use the node"
-        yield f"plain {tool.tool} {uses}{f' ({tool.reason})' if tool.reason else ''}"
+        lines.append(f"plain {tool.tool} {uses}{f' ({tool.reason})' if tool.reason else ''}")
+    lines += [line for each in of_folder for line in each.lines]
+    # Files of a repository could otherwise rewrite the terminal.
+    print_result(report, *map(printable_lines, lines), as_json=args.json, is_prose=True)
+    return int(failed)
 
 
 def _node(home: Path) -> tuple[str | None, str]:

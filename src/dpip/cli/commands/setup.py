@@ -33,7 +33,6 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
 from dpip.client import control, service, setup, shell_files, team_login, uv_caches
-from dpip.client.control import SETUP_HINT
 from dpip.client.ipc.owner import Owner, with_token
 from dpip.client.ipc.process import read_record
 from dpip.client.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
@@ -117,7 +116,8 @@ def set_up(
     # The port of the home counts here, not that of the environment.
     own = _own_settings(config, port)
     config = config._replace(**own)
-    require_port(config)
+    if problem := port_problem(config):
+        raise PortTaken(problem, hint=control.SETUP_HINT)
     node = _url(config, scope)
     indexes = _public_hosts(config).indexes
     uv_way = uv_way or _default_uv_way(scope, may_ask=not dry_run)
@@ -286,11 +286,11 @@ def _url(config: Settings, scope: str) -> str:
     return url
 
 
-def require_port(config: Settings) -> None:
-    """Raise PortTaken if another process than the home's node listens on its port."""
-    if not _has_port(config) and not _is_free(config.host, config.port):
-        message = f"another process listens on {config.host}:{config.port}"
-        raise PortTaken(message, hint=SETUP_HINT)
+def port_problem(config: Settings) -> str:
+    """Return a message if another process than the home's node listens on its port; else ""."""
+    if _has_port(config) or _is_free(config.host, config.port):
+        return ""
+    return f"another process listens on {config.host}:{config.port}"
 
 
 def _has_port(config: Settings) -> bool:
