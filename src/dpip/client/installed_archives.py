@@ -13,9 +13,8 @@ import hashlib
 import json
 import os
 import time
-from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 from packaging.requirements import InvalidRequirement, Requirement
@@ -40,7 +39,7 @@ from dpip.store.content_store import ipfs_errors
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Container, Iterable, Iterator
+    from collections.abc import Callable, Container, Iterable, Iterator
 
     from dpip.cache.protocols import PageFetcher
     from dpip.ipfs import CID
@@ -60,13 +59,12 @@ OLDER, MARK = "http/?/**/*", b"cc=4,"
 """Cache entries of earlier versions, which contain the download."""
 
 
-@dataclass(frozen=True, slots=True)
-class InstalledArchives:
+class InstalledArchives(NamedTuple):
     """Roots of the archives, file names taken from pip's cache, and releases without an archive."""
 
-    roots: list[CID] = field(default_factory=list)
-    taken: list[str] = field(default_factory=list)
-    missing: list[str] = field(default_factory=list)
+    roots: list[CID]
+    taken: list[str]
+    missing: list[str]
 
 
 def installed() -> dict[Release, str | None]:
@@ -88,25 +86,12 @@ def installed() -> dict[Release, str | None]:
     return found
 
 
-def pip_cache() -> Path | None:
-    """Return the directory of pip's cache; None if it is disabled."""
-    try:
-        return Path(run_pip(environment_python(), "cache", "dir").strip())
-    except PipMissing:
-        return None
-
-
-def learn_pages(settings: Settings, names: Iterable[str], filtered: FilterUpstream) -> None:
+async def _learn_pages(settings: Settings, names: Iterable[str], filtered: FilterUpstream) -> None:
     """Fetch the missing pages of projects whose source is upstream. Errors are ignored.
 
     They are stored, and the node will serve them. So `filtered` applies the rules of the home to
     upstream, as the node would have.
     """
-    if not settings.offline:
-        asyncio.run(_learn_pages(settings, names, filtered))
-
-
-async def _learn_pages(settings: Settings, names: Iterable[str], filtered: FilterUpstream) -> None:
     upstream = ConfiguredIndex(settings)
     async with contextlib.aclosing(upstream):
         with Databases(settings.home) as databases:
@@ -124,11 +109,13 @@ async def _learn_pages(settings: Settings, names: Iterable[str], filtered: Filte
 
 
 def archives_of(
-    home: Path, contents: Contents, wanted: dict[Release, str | None], cache: Path | None
+    settings: Settings, contents: Contents, filtered: FilterUpstream
 ) -> InstalledArchives:
-    """Find the archives of releases, and import those that only pip's cache has."""
-    found = InstalledArchives()
-    with Databases(home) as databases:
+    """Find the archives of the installed releases, and import those that only pip's cache has."""
+    wanted, found = installed(), InstalledArchives([], [], [])
+    if not settings.offline:
+        asyncio.run(_learn_pages(settings, [name for name, _ in wanted], filtered))
+    with Databases(settings.home) as databases:
         catalog = databases.catalog
         listed = {release: _listed(catalog, release) for release in wanted}
         missing = [
@@ -139,11 +126,12 @@ def archives_of(
             # Only the node marks the files that are for the owner alone.
             if file.index_url == OWN_INDEX
         ]
-        if cache is not None and missing:
-            found.taken.extend(import_cached(cache, missing, contents.files, catalog))
+        if missing:
+            found.taken.extend(_import_cached(missing, contents.files, catalog))
         known = _by_release(contents)
         for release, sha256 in wanted.items():
-            roots = _roots(contents, listed[release], sha256) | known.get(release, {})
+            roots = {sha256: own.root} if sha256 and (own := contents.find(sha256)) else {}
+            roots |= _roots(contents, listed[release]) | known.get(release, {})
             found.roots.extend(roots.values())
             if not roots:
                 found.missing.append(f"{release[0]} {release[1]}")
@@ -152,29 +140,25 @@ def archives_of(
 
 def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
     """Return the roots of the stored archives that a file name or a requirement matches."""
+    if release := release_of(text):
+        with Databases(home) as databases:
+            files = databases.catalog.files_of_all_indexes(release[0])
+        return list(_roots(contents, [file for file in files if file.filename == text]).values())
+    try:
+        wanted = Requirement(text)
+    except InvalidRequirement:
+        return []
+    name = canonicalize_name(wanted.name)
+
+    def matches(filename: str) -> bool:
+        of_name, version = release_of(filename) or ("", "")
+        return of_name == name and wanted.specifier.contains(version, prereleases=True)
+
     with Databases(home) as databases:
-        catalog = databases.catalog
-        if release := release_of(text):
-            files = catalog.files_of_all_indexes(release[0])
-            named = [file for file in files if file.filename == text]
-            return list(_roots(contents, named, None).values())
-        try:
-            wanted = Requirement(text)
-        except InvalidRequirement:
-            return []
-        name = canonicalize_name(wanted.name)
-
-        def matches(filename: str) -> bool:
-            found = release_of(filename)
-            return (
-                found is not None
-                and found[0] == name
-                and wanted.specifier.contains(found[1], prereleases=True)
-            )
-
-        listed = [file for file in catalog.files_of_all_indexes(name) if matches(file.filename)]
+        files = databases.catalog.files_of_all_indexes(name)
+    listed = [file for file in files if matches(file.filename)]
     known = {each.sha256: each.root for each in contents.listing() if matches(each.filename)}
-    return list((known | _roots(contents, listed, None)).values())
+    return list((known | _roots(contents, listed)).values())
 
 
 def _listed(catalog: Catalog, release: Release) -> list[FileRecord]:
@@ -198,11 +182,9 @@ def _by_release(contents: Contents) -> dict[Release, dict[str, CID]]:
     return found
 
 
-def _roots(contents: Contents, files: list[FileRecord], sha256: str | None) -> dict[str, CID]:
+def _roots(contents: Contents, files: list[FileRecord]) -> dict[str, CID]:
     """Return the roots of complete files, adding new ones to the content store."""
     found = {}
-    if sha256 is not None and (archive := contents.find(sha256)) is not None:
-        found[sha256] = archive.root
     for file in files:
         whole = contents.files.find(file.sha256 or "", file.filename)
         if whole is not None:
@@ -212,17 +194,27 @@ def _roots(contents: Contents, files: list[FileRecord], sha256: str | None) -> d
     return found
 
 
-def import_cached(
-    cache: Path, files: Collection[FileRecord], archives: ArchiveStore, catalog: Catalog
+def _import_cached(
+    files: list[FileRecord], archives: ArchiveStore, catalog: Catalog
 ) -> Iterator[str]:
     """Import files from pip's cache; yield their names."""
+    try:
+        cache = Path(run_pip(environment_python(), "cache", "dir").strip())
+    except PipMissing:
+        return  # the cache is disabled
     wanted = {file.sha256: file for file in files}
     sizes = {file.size for file in files}
     for body in _bodies(cache, None if None in sizes else sizes):
-        file = wanted.pop(hashlib.sha256(body).hexdigest(), None)
-        if file is not None:
-            _take(body, file, archives, catalog)
-            yield file.filename
+        sha256 = hashlib.sha256(body).hexdigest()
+        if (file := wanted.pop(sha256, None)) is None:
+            continue
+        part = archives.scratch / f"{sha256}-{ORIGIN}.part"
+        with disk_errors(part):
+            part.write_bytes(body)
+            whole = archives.put(part, sha256, file.filename)
+        record = ArchiveRecord(sha256, file.filename, whole.size, None, ORIGIN, time.time())
+        catalog.put_archive(record).result()
+        yield file.filename
 
 
 def _bodies(cache: Path, sizes: Container[int | None] | None) -> Iterator[bytes]:
@@ -246,13 +238,3 @@ def _older(entry: bytes) -> bytes | None:
     except (msgspec.MsgspecError, KeyError, TypeError):
         return None
     return body if isinstance(body, bytes) else None
-
-
-def _take(body: bytes, file: FileRecord, archives: ArchiveStore, catalog: Catalog) -> None:
-    sha256 = file.sha256 or ""
-    part = archives.scratch / f"{sha256}-{ORIGIN}.part"
-    with disk_errors(part):
-        part.write_bytes(body)
-        whole = archives.put(part, sha256, file.filename)
-    record = ArchiveRecord(sha256, file.filename, whole.size, None, ORIGIN, time.time())
-    catalog.put_archive(record).result()

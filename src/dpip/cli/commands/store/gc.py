@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archive, Archives, CollectionResult
     from dpip.store.catalog.catalog import Catalog
-    from dpip.store.content_store import Limit
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -51,6 +50,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--grace",
         type=seconds,
+        default=GRACE,
         metavar="DURATION",
         help="Keep files that are newer than this (default: 1h)",
     )
@@ -60,18 +60,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Delete, keep the size limits, and compact the store; returns the exit code."""
-    home = settings.load().home
-    check_format(home)  # not `prepare`, which may need the space that is released first
-    was_full = disk_reserve.release(home)
-    try:
-        return _collect(args)
-    finally:
-        disk_reserve.refill(home, was_full=was_full)
-
-
-def _collect(args: argparse.Namespace) -> int:
     config = settings.load()
-    grace = GRACE if args.grace is None else args.grace
+    check_format(config.home)  # not `prepare`, which may need the space that is released first
+    was_full = disk_reserve.release(config.home)
+    try:
+        return _collect(config, args)
+    finally:
+        disk_reserve.refill(config.home, was_full=was_full)
+
+
+def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
+    grace = args.grace
     with (
         Progress("collecting garbage") as progress,
         Databases(config.home) as databases,
@@ -85,7 +84,8 @@ def _collect(args: argparse.Namespace) -> int:
         private, catalog = databases.state.listed_upload_hashes(), databases.catalog
         released = _released(catalog, archives, private, deleted=args.deleted, grace=grace)
         if args.cache:
-            released |= _fetched(archives, private)
+            # Private archives have no other source.
+            released |= {(one.root, PIN) for one in archives.listing() if one.sha256 not in private}
         done = collect(
             archives,
             grace=grace,
@@ -109,7 +109,17 @@ def _collect(args: argparse.Namespace) -> int:
         over = disk.plan_removal(archives, limit.size, spared=spared, keep=keep).archives
         answer["over_limit"] = [archive.filename for archive in over]
         if not args.dry_run:
-            answer["freed"] += _enforce(archives, limit, spared, grace, progress)
+            # Files that are newer than `grace` stay, even if the store exceeds its limit then.
+            answer["freed"] += disk.enforce_limit(
+                archives,
+                limit.size,
+                spared=spared,
+                forget=limit.forget,
+                keep=keep,
+                settled=min(grace, disk.SETTLED),
+                grace=grace,
+                progress=progress.show,
+            ).freed
             with Progress("compacting", unit="B") as copying:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
         answer["size"] = disk.store_size(archives) + bytecode
@@ -151,11 +161,6 @@ def _size_limit(config: settings.Settings) -> int:
         return 0
 
 
-def _fetched(archives: Archives, private: set[str]) -> set[tuple[CID, str]]:
-    """Return the automatic pins of all archives except private ones, which have no other source."""
-    return {(one.root, PIN) for one in archives.listing() if one.sha256 not in private}
-
-
 def _new(archives: Archives, private: set[str], grace: float) -> Iterator[StoredArchive]:
     """Yield downloads that are not in the store yet, except private and recent ones."""
     before = archives.store.clock() - grace
@@ -173,19 +178,3 @@ def _released(
     hashes = catalog.removed_hashes(reasons, time.time() - grace) - private
     found = filter(None, map(archives.find, hashes))
     return {(archive.root, PIN) for archive in found}
-
-
-def _enforce(
-    archives: Archives, limit: Limit, spared: set[str], grace: float, progress: Progress
-) -> int:
-    """Delete what exceeds the size limit, except files newer than `grace`; return bytes freed."""
-    return disk.enforce_limit(
-        archives,
-        limit.size,
-        spared=spared,
-        forget=limit.forget,
-        keep=min(grace, disk.KEEP),
-        settled=min(grace, disk.SETTLED),
-        grace=grace,
-        progress=progress.show,
-    ).freed

@@ -14,8 +14,7 @@ from dpip.cli import command_table
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
-from dpip.client import installed_archives
-from dpip.client.installed_archives import matching_archives
+from dpip.client.installed_archives import archives_of, matching_archives
 from dpip.ipfs import CID
 from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import PIN, Pins
@@ -69,8 +68,7 @@ def run(args: argparse.Namespace) -> int:
         roots = [root for what in args.what for root in _roots(loaded, archives, what, is_add)]
         if is_add:
             if args.installed:
-                with Progress("finding the installed packages"):
-                    found = _installed(loaded, archives)
+                found = _installed(loaded, archives)
                 roots += found.roots
             elif not roots:
                 raise UsageError(
@@ -152,10 +150,8 @@ def _is_address(what: str) -> bool:
 
 def _installed(loaded: Settings, archives: Archives) -> InstalledArchives:
     """Find the archives of all installed packages, in the store or in pip's cache."""
-    wanted, cache = installed_archives.installed(), installed_archives.pip_cache()
-    names = [name for name, _ in wanted]
-    installed_archives.learn_pages(loaded, names, command_table.filtered_upstream)
-    found = installed_archives.archives_of(loaded.home, archives, wanted, cache)
+    with Progress("finding the installed packages"):
+        found = archives_of(loaded, archives, command_table.filtered_upstream)
     for filename in found.taken:
         sys.stderr.write(f"Imported from pip's cache: {filename}\n")
     for release in found.missing:
