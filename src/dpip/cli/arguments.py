@@ -45,16 +45,15 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the usage and the error, and exit with 2."""
+        meant = ""
         if found := _INVALID_CHOICE.search(message):
             word, choices = found[1], re.findall(r"[\w:.-]+", found[2])
             meant = _instead_of(word, choices) if subparsers(self) else suggestion(word, choices)
-            message += f"\nhint: {meant}" if meant else ""
         elif found := _UNKNOWN_OPTION.match(message):
             options = [name for action in self._actions for name in action.option_strings]
             longer = [name for name in options if name.startswith(found[1])]
             meant = suggestion(found[1], longer or options)
-            message += f"\nhint: {meant}" if meant else ""
-        super().error(message)
+        super().error(f"{message}\nhint: {meant}" if meant else message)
 
 
 class _Commands(argparse._SubParsersAction):  # type: ignore[type-arg] # noqa: SLF001 - no other name

@@ -49,7 +49,6 @@ from dpip.base.errors import (
 )
 from dpip.base.http.node_proof import NotOurNode
 from dpip.base.http.pip_config import NETWORK_VARIABLES, user_environment, with_absolute_paths
-from dpip.base.system.locks import try_lock
 from dpip.base.system.processes import (
     DETACHED,
     is_suspended,
@@ -72,6 +71,7 @@ from dpip.client.ipc.process import (
     read_record,
     resume_if_suspended,
     this_process,
+    wait_for_lock,
 )
 from dpip.home import Home, prepare
 from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, from_environment, names, saved
@@ -177,7 +177,7 @@ def ensure_running(settings: Settings) -> RunningNode:
             raise _in_use(found, variables)
         if found:
             stop(home)
-        return _start_on_any_port(settings, variables, user_environment(os.environ))
+        return _start_on_any_port(settings, user_environment(os.environ))
 
 
 def _caught_up(home: Path, node: RunningNode, *, with_pages: bool) -> RunningNode | None:
@@ -279,6 +279,7 @@ def _as_user(home: Path) -> Iterator[bool]:
     Only one process at a time is inside the block.
     """
     folder, own = Home(home).node_users, f"{os.getpid()}.pid"
+    timeouts = Timeouts.from_environment()
     with contextlib.ExitStack() as stack:
         # If the users cannot be listed, assume that there are some, so that no install loses its
         # node.
@@ -289,7 +290,9 @@ def _as_user(home: Path) -> Iterator[bool]:
             node = read_record(home)
             prepare(home, checks_format=not (node and node.has_our_code()))
             folder.mkdir(exist_ok=True)
-            stack.callback(_take_turn(folder / "users.lock"))
+            # The process that has the lock may have to stop one node and start another.
+            seconds = timeouts.node_start + timeouts.node_stop
+            stack.callback(wait_for_lock(folder / "users.lock", seconds))
             for path in folder.glob("*.pid"):
                 # That command has ended. The start time tells it from a later process with its ID.
                 if path.read_text() != start_time(int(path.stem)):
@@ -297,16 +300,6 @@ def _as_user(home: Path) -> Iterator[bool]:
             has_others = any(path.name != own for path in folder.glob("*.pid"))
             (folder / own).write_text(start_time(os.getpid()) or "")
         yield has_others
-
-
-def _take_turn(lock: Path) -> Callable[[], None]:
-    """Wait for a lock, and return what releases it. Raises OSError."""
-    timeouts = Timeouts.from_environment()
-    # The process that has the lock may have to stop one node and start another.
-    for _ in attempts(timeouts.node_start + timeouts.node_stop, 0.01):
-        with contextlib.suppress(TimeoutError):
-            return try_lock(lock)
-    raise TimeoutError(lock)
 
 
 _blocks: Counter[Path] = Counter()
@@ -358,15 +351,13 @@ def node_with_pips_index(settings: Settings) -> Iterator[RunningNode]:
             if has_other_users:
                 raise NodeInUse("another command is using the node with another index than pip's")
             stop(settings.home)
-            node = _start_on_any_port(settings, _inherited(os.environ), os.environ)
+            node = _start_on_any_port(settings, os.environ)
         yield node
 
 
-def _start_on_any_port(
-    settings: Settings, variables: dict[str, str], environ: Mapping[str, str]
-) -> RunningNode:
+def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> RunningNode:
     # The node copies the digests into its record, which marks it as not shared.
-    environ = {**environ, STARTED_WITH: json.dumps(variables)}
+    environ = {**environ, STARTED_WITH: json.dumps(_inherited(os.environ))}
     try:
         return start(settings, environ=environ)
     except PortTaken:

@@ -37,7 +37,11 @@ class NodeLink:
         self.token = Owner(settings.home).token()
         self.on_restart: Callable[[], None] = lambda: None
         """Tells a new node what the former one was told."""
-        self._own_settings = self._of_shared_node() if self.node.variables is None else []
+        self._own_settings: list[str] = []
+        """Those by which a node that the user has started selects other packages."""
+        if node.variables is None:
+            ours, theirs = comparable(settings), Admin(settings.home, node).get("settings")
+            self._own_settings = [key for key in SELECT_PACKAGES if theirs.get(key) != ours[key]]
         self._is_given_up = False
         self._restarting = threading.Lock()
 
@@ -75,11 +79,3 @@ class NodeLink:
             self._is_given_up = True
         else:
             self.on_restart()
-
-    def _of_shared_node(self) -> list[str]:
-        """Return the settings by which a node that the user has started selects other packages."""
-        ours, theirs = (
-            comparable(self._settings),
-            Admin(self._settings.home, self.node).get("settings"),
-        )
-        return [name for name in SELECT_PACKAGES if theirs.get(name) != ours[name]]

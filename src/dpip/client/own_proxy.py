@@ -60,11 +60,8 @@ class HomeNode:
         """The node's own index."""
         self.routes = routes_at(settings.home)
         self._upstream: dict[str, Any] = Admin(settings.home, self.link.node).get("upstream")
-
-    @property
-    def upstream_url(self) -> str:
+        self.upstream_url = str(self._upstream["url"])
         """The node's upstream, with its login; empty if the node has found none."""
-        return str(self._upstream["url"])
 
     def has_default_index(self) -> bool:
         """Return whether upstream is the index of a command that names none."""

@@ -13,6 +13,7 @@ import sys
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import TOP_LEVEL, parser_of
 from dpip.cli.commands import pip
 from dpip.client.target_environment import target_python
@@ -96,12 +97,10 @@ def _candidates(words: list[str], current: str) -> list[str]:
 def _from_parser(
     parser: argparse.ArgumentParser, words: list[str], *, is_option: bool
 ) -> list[str]:
+    for position, word in enumerate(words):
+        if child := subcommands(parser).get(word):
+            return _from_parser(child, words[position + 1 :], is_option=is_option)
     actions = [each for each in parser._actions if each.help != argparse.SUPPRESS]  # noqa: SLF001
-    for action in actions:
-        for position, word in enumerate(words):
-            child = action.choices.get(word) if isinstance(action.choices, dict) else None
-            if isinstance(child, argparse.ArgumentParser):
-                return _from_parser(child, words[position + 1 :], is_option=is_option)
     if is_option:
         return [option for action in actions for option in action.option_strings]
     waiting = [

@@ -26,7 +26,7 @@ from dpip.client.ipc.code import code_digest, code_state
 from dpip.home import Home, disk_errors, prepare
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 STARTED_WITH = "DPIP_STARTED_WITH"
 """Variable that hands `RunningNode.variables` to a new node, as JSON."""
@@ -62,17 +62,22 @@ def attempts(seconds: float, pause: float) -> Iterator[None]:
         yield
 
 
+def wait_for_lock(lock: Path, seconds: float) -> Callable[[], None]:
+    """Take a lock, and return what releases it. Raises TimeoutError and other kinds of OSError."""
+    for _ in attempts(seconds, 0.01):
+        with contextlib.suppress(TimeoutError):
+            return try_lock(lock)
+    raise TimeoutError(lock)
+
+
 @contextlib.contextmanager
 def home_lock(home: Path) -> Iterator[None]:
     """Lock a home for one node. Raises AlreadyRunning, OnAnotherMachine and HomeNotWritable."""
     try:
         prepare(home)
         Home(home).claim_databases()
-        try:
-            release = try_lock(Home(home).node_lock)
-        except TimeoutError:
-            time.sleep(0.05)  # `is_locked` holds the lock for a moment
-            release = try_lock(Home(home).node_lock)
+        # `is_locked` holds the lock for a moment.
+        release = wait_for_lock(Home(home).node_lock, 0.05)
     except TimeoutError:
         found = read_record(home)
         where = f" at {found.url} (process {found.pid})" if found else ""
