@@ -65,6 +65,7 @@ class PinnedPackage:
         return f"{self.name} @ {self.url}" if self.is_direct else f"{self.name}=={self.version}"
 
 
+@dataclass(eq=False, repr=False)
 class Resolution:
     """The result of `resolve`. Iterating over it gives its packages."""
 
@@ -72,16 +73,7 @@ class Resolution:
     """All packages to install, sorted by name."""
     warnings: tuple[str, ...]
     """What `dpip resolve` would warn of, such as a yanked version."""
-
-    def __init__(
-        self,
-        packages: Iterable[PinnedPackage],
-        warnings: Iterable[str],
-        source: tuple[Solution, CommandInputs, ResolveOptions],
-    ) -> None:
-        self.packages = tuple(packages)
-        self.warnings = tuple(warnings)
-        self._source = source
+    _source: tuple[Solution, CommandInputs, ResolveOptions]
 
     def __iter__(self) -> Iterator[PinnedPackage]:
         return iter(self.packages)
@@ -175,9 +167,8 @@ def resolve(
                     "\n  ".join(["no solution found", *why.lines]),
                     hint="\n".join(filter(None, [reason, *why.hints])),
                 )
-    return Resolution(
-        map(_package, outcome.pins), [*warnings, *outcome.warnings], (outcome, given, options)
-    )
+    packages = tuple(map(_package, outcome.pins))
+    return Resolution(packages, (*warnings, *outcome.warnings), (outcome, given, options))
 
 
 def download(

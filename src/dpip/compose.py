@@ -6,7 +6,6 @@ them, a node is `Node(NodeCore(settings, stores), Extensions())`.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.features.guard.operations import GuardOperations
@@ -30,24 +29,34 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
-@dataclass(frozen=True, slots=True)
 class Features:
     """The features that have a part in a running node."""
 
-    private: PrivateService
-    guard: GuardService
-    published: PublishedService
-    peers: PeersService
-    team: TeamService
-    mirror: MirrorLayer
-    web: WebService
+    def __init__(self, core: NodeCore) -> None:
+        # The KOI node starts later than all who use it, and they ask here whether it runs.
+        koi = KoiConnection()
+        graph = peer_graph(core.settings, koi)
+        self.published = PublishedService(core, graph)
+        self.guard = GuardService(core, koi)
+        self.peers = PeersService(
+            core,
+            koi,
+            graph,
+            rules=self.guard.rules,
+            verdicts=self.guard.news.handler,
+            heads=self.published.heads,
+        )
+        self.team = TeamService(core, self.guard, self.peers.koi_node.key)
+        self.web = WebService(core, self.guard, self.peers, self.team)
+        self.private = PrivateService(core)
+        self.mirror = MirrorLayer(core)
 
 
 class CompleteNode(Node):
     """A node with all features."""
 
     def __init__(self, core: NodeCore, launch: Launch | None) -> None:
-        self.features = _features(core)
+        self.features = Features(core)
         super().__init__(core, _extensions(core, self.features), launch)
 
 
@@ -61,25 +70,6 @@ def build(
     stored = Stores(settings.home)
     choose_team(settings, stored)
     return CompleteNode(NodeCore(settings, stored, supervisor), launch)
-
-
-def _features(core: NodeCore) -> Features:
-    # The KOI node starts later than all who use it, and they ask here whether it runs.
-    koi = KoiConnection()
-    graph = peer_graph(core.settings, koi)
-    published = PublishedService(core, graph)
-    guard = GuardService(core, koi)
-    peers = PeersService(
-        core,
-        koi,
-        graph,
-        rules=guard.rules,
-        verdicts=guard.news.handler,
-        heads=published.heads,
-    )
-    team = TeamService(core, guard, peers.koi_node.key)
-    web = WebService(core, guard, peers, team)
-    return Features(PrivateService(core), guard, published, peers, team, MirrorLayer(core), web)
 
 
 def _extensions(core: NodeCore, features: Features) -> Extensions:
