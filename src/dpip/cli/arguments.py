@@ -103,14 +103,6 @@ def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentP
     return dict(actions.choices) if actions else {}
 
 
-def add_home(*parsers: argparse.ArgumentParser) -> None:
-    """Add `--home`. The settings take it from the environment, where `main` puts it."""
-    for parser in parsers:
-        parser.add_argument(
-            "--home", metavar="DIR", help="Directory with dpip's data (default: $DPIP_HOME)"
-        )
-
-
 def add_json(*parsers: argparse.ArgumentParser) -> None:
     """Add `--json`."""
     for parser in parsers:

@@ -93,6 +93,9 @@ COMMANDS: dict[str, tuple[str, str]] = {
 RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 """Commands that parse their arguments themselves."""
 
+WITHOUT_HOME: frozenset[str] = frozenset({"run", "resolve", "pack", "completion"})
+"""Commands that lack the option `--home`. All others get it from `command_tree.py`."""
+
 NEED_KEEPER: frozenset[str] = frozenset(
     {"index", "ipfs", "mirror", "snapshot", "invite", "peers remove"}
     | {"private import", "private extend", "private give-back"}

@@ -13,7 +13,7 @@ import os
 from typing import TYPE_CHECKING
 
 from dpip.cli.arguments import Parser, subcommands, subparsers, suggestion
-from dpip.cli.command_table import COMMANDS, OTHER_NAMES, RAW_COMMANDS
+from dpip.cli.command_table import COMMANDS, OTHER_NAMES, RAW_COMMANDS, WITHOUT_HOME
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -35,6 +35,11 @@ def parser_of(name: str, words: Sequence[str] | None = None) -> Parser:
             added = actions.add_parser(word, help=summary)
             if words is None or word in words:
                 _declare(added, child)
+    if name not in WITHOUT_HOME:
+        for _, each in _walk(name, parser):
+            # The settings take it from the environment, where `main` puts it.
+            text = "Directory with dpip's data (default: $DPIP_HOME)"
+            each.add_argument("--home", metavar="DIR", help=text)
     return parser
 
 
@@ -55,15 +60,15 @@ def _formatter(prog: str) -> argparse.HelpFormatter:
 
 def all_parsers() -> dict[str, argparse.ArgumentParser]:
     """Return every command, such as "rules route set", with its parser. Imports all of them."""
+    return dict(pair for name in TOP_LEVEL for pair in _walk(name, parser_of(name)))
 
-    def walk(
-        name: str, parser: argparse.ArgumentParser
-    ) -> Iterator[tuple[str, argparse.ArgumentParser]]:
-        yield name, parser
-        for word, child in subcommands(parser).items():
-            yield from walk(f"{name} {word}", child)
 
-    return dict(pair for name in TOP_LEVEL for pair in walk(name, parser_of(name)))
+def _walk(
+    name: str, parser: argparse.ArgumentParser
+) -> Iterator[tuple[str, argparse.ArgumentParser]]:
+    yield name, parser
+    for word, child in subcommands(parser).items():
+        yield from _walk(f"{name} {word}", child)
 
 
 def hint_for(words: Sequence[str], pip_commands: frozenset[str]) -> str:

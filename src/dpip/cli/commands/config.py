@@ -17,7 +17,7 @@ from dpip.base.errors import AlreadyRunning, DpipError, UsageError
 from dpip.base.http.addresses import parse_networks
 from dpip.base.output import OutputFile
 from dpip.cli import command_table
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control
@@ -44,7 +44,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for action in (get, put, unset):
         action.add_argument("name")
     put.add_argument("value", nargs="+", help="Such as on, 10GB or 7 days; lists have commas")
-    add_home(*actions.choices.values())
     add_json(listing, get)
 
 

@@ -12,7 +12,7 @@ from dpip.base.errors import NotRunning
 from dpip.base.http.pip_config import environment_python
 from dpip.base.system.places import PYTHON
 from dpip.cli import command_table
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.commands.setup import SetupRecord, port_problem
 from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    add_home(parser)
     add_json(parser)
 
 

@@ -29,7 +29,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
 from dpip.base.invitation import Invitation
 from dpip.base.system.programs import find_program
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
 from dpip.client import control, service, setup, shell_files, team_login, uv_caches
@@ -69,7 +69,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--no-service", action="store_true", help="Do not start the node at each login"
     )
-    add_home(parser)
     add_json(parser)
 
 

@@ -12,7 +12,7 @@ from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.units import format_duration, format_size
 from dpip.cli import command_table
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
 from dpip.client.ipc.process import read_record
@@ -26,7 +26,6 @@ _STYLES = {"ok": "green"}
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    add_home(parser)
     add_json(parser)
 
 

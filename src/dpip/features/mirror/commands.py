@@ -22,7 +22,7 @@ from dpip import settings
 from dpip.base.http.urls import index_root
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
-from dpip.cli.arguments import add_home, add_json, seconds, size
+from dpip.cli.arguments import add_json, seconds, size
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
@@ -80,7 +80,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Keep running, and sync again after this time (default: 10m)",
     )
     status = actions.add_parser("status", help="Show whether the mirror is complete and up to date")
-    add_home(*actions.choices.values())
     add_json(sync, status)
 
 

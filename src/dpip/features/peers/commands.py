@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base.errors import NotRunning
 from dpip.base.units import counted, format_size
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.client.ipc.process import read_record
@@ -47,7 +47,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     events.add_argument(
         "-n", type=int, default=20, metavar="N", help="Number of changes to show (default: 20)"
     )
-    add_home(parser, *actions.choices.values())
     add_json(parser, *actions.choices.values())
 
 

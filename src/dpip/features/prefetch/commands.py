@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
-from dpip.cli.arguments import add_home, add_json, add_targets
+from dpip.cli.arguments import add_json, add_targets
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import control
@@ -61,7 +61,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         " this runs the project's code",
     )
     add("-q", "--quiet", action="store_true", help="Hide progress")
-    add_home(parser)
     add_json(parser)
 
 

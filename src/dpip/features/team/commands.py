@@ -25,7 +25,7 @@ from dpip.base.invitation import Invitation
 from dpip.base.system.places import uv_configuration
 from dpip.base.units import format_days
 from dpip.cache.upstream_index import upstream_of
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
 from dpip.client import control
@@ -66,7 +66,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         add("invitation", nargs="?", help=text)
         add("--no-setup", action="store_true", help="Do not make plain pip and uv use the node")
         add("--no-service", action="store_true", help="Do not start the node at each login")
-    add_home(parser)
     add_json(parser)
 
 

@@ -8,7 +8,7 @@ import msgspec
 
 from dpip import settings
 from dpip.base.units import format_ago
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
@@ -25,7 +25,6 @@ _STYLES = {"current": "green", "outdated": "bold yellow", "invitation ended": "d
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    add_home(parser)
     add_json(parser)
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip import settings
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.client import control
 from dpip.client.ipc.owner import Owner
 from dpip.features.team.commands import own_url
@@ -27,7 +27,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="Print the link instead; it works once, within a minute",
     )
-    add_home(parser)
     add_json(parser)
 
 

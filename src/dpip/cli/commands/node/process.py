@@ -14,7 +14,7 @@ from dpip.base.errors import AlreadyRunning, NotRunning, UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import is_of_one_command, is_upstream
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control
@@ -50,7 +50,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     restore = commands.add_parser("restore", help="Restore a backup into an empty home")
     for command in (backup, restore):
         command.add_argument("file", type=Path, metavar="FILE")
-    add_home(run, start, restart, stop, logs, backup, restore)
     add_json(run, start, restart, stop, backup, restore)
 
 

@@ -7,7 +7,6 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.cli.arguments import add_home
 from dpip.client import service
 
 if TYPE_CHECKING:
@@ -17,10 +16,8 @@ if TYPE_CHECKING:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the commands."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
-    add_home(
-        actions.add_parser("install", help="Start the node now, and at each login"),
-        actions.add_parser("uninstall", help="Stop the node, and do not start it at login"),
-    )
+    actions.add_parser("install", help="Start the node now, and at each login")
+    actions.add_parser("uninstall", help="Stop the node, and do not start it at login")
 
 
 def run(args: argparse.Namespace) -> int:

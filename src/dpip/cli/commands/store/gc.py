@@ -10,7 +10,7 @@ from dpip import settings
 from dpip.base.errors import NotRunning
 from dpip.base.units import counted, format_size
 from dpip.cli import command_table
-from dpip.cli.arguments import add_home, add_json, seconds
+from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.home import check_format
@@ -54,7 +54,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="DURATION",
         help="Keep files that are newer than this (default: 1h)",
     )
-    add_home(parser)
     add_json(parser)
 
 

@@ -11,7 +11,7 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted
 from dpip.cli import command_table
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client.installed_archives import archives_of, matching_archives
@@ -52,7 +52,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         add("--all-names", action="store_true", help="Remove the pins of all names")
     if command != "pins":
         add("--name", default=DEFAULT_NAME, help="Name of the pin (default: %(default)s)")
-    add_home(parser)
     add_json(parser)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.features.guard.commands.block import WHY_HELP, rule
 from dpip.features.guard.rules import Action
 
@@ -19,7 +19,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     text = "How long the exception lasts, such as 12h (default: 3d); 0 ends it"
     add("--for", dest="duration", metavar="DURATION", default="3d", help=text)
     add("--why", metavar="TEXT", required=True, help=WHY_HELP)
-    add_home(parser)
     add_json(parser)
 
 

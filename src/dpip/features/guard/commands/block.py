@@ -18,7 +18,7 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.popular_names import PROJECTS
 from dpip.base.quantities import parse_duration
-from dpip.cli.arguments import PACKAGE_HELP, add_home, add_json
+from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client import changes
 from dpip.client.ipc.admin import Admin
@@ -49,7 +49,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("subjects", metavar="PACKAGE", nargs="+", help=PACKAGE_HELP)
     add("--why", metavar="TEXT", default="", help=f"{WHY_HELP}; required, except with --undo")
     add("--undo", action="store_true", help="Lift a block that was made in this home")
-    add_home(parser)
     add_json(parser)
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
@@ -21,7 +21,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("subjects", metavar="PACKAGE", nargs="*", help="NAME, or NAME==VERSION for one release")
     add("--all", action="store_true", help="Dismiss all alarms")
-    add_home(parser)
     add_json(parser)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.cli.arguments import PACKAGE_HELP, add_home, add_json
+from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
     parser.add_argument("subject", metavar="PACKAGE", help=PACKAGE_HELP)
-    add_home(parser)
     add_json(parser)
 
 

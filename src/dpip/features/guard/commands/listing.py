@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip import settings
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.features.guard.policy import GuardPolicy, describe
 from dpip.features.guard.rules import moment
@@ -24,7 +24,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     listing = actions.add_parser("list", help="List blocks, exceptions and other rules (default)")
     for each in (parser, listing):
         each.add_argument("--log", action="store_true", help="Also list the rules that have ended")
-    add_home(parser, listing)
     add_json(parser, listing)
 
 

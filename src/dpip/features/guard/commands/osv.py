@@ -9,7 +9,7 @@ from dpip import settings
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Transport
 from dpip.base.http.urls import without_credentials
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client.ipc.admin import Admin
 from dpip.features.guard import feeds
@@ -28,7 +28,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="Also load unchanged and empty feeds, and keep no old record",
     )
-    add_home(update)
     add_json(update)
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.cli.arguments import PACKAGE_HELP, add_home, add_json
+from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
@@ -27,7 +27,6 @@ NOT_SEEN = (
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
     parser.add_argument("subject", metavar="PACKAGE", help=PACKAGE_HELP)
-    add_home(parser)
     add_json(parser)
 
 

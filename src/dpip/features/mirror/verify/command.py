@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.features.mirror.verify import verification
 from dpip.features.published import comparison
@@ -38,7 +38,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "names", nargs="*", metavar="NAME", help="Projects to verify (default: all that are stored)"
     )
-    add_home(parser)
     parser.add_argument(
         "--repair", action="store_true", help="Restore damaged files, or have them downloaded again"
     )

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.units import format_size
-from dpip.cli.arguments import add_home, add_json, duration
+from dpip.cli.arguments import add_json, duration
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
@@ -63,7 +63,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     give_back.add_argument("--delete", action="store_true", help="Delete its uploaded files")
     for action in (extend, give_back):
         action.add_argument("project", help="Name of the project; upstream will be asked for it")
-    add_home(*actions.choices.values())
 
 
 def _import(parser: argparse.ArgumentParser) -> None:
@@ -111,7 +110,6 @@ def _tokens(parser: argparse.ArgumentParser) -> None:
     add_json(add, listing)
     remove = actions.add_parser("remove", help="Revoke a token")
     remove.add_argument("token", metavar="NAME|ID", help="Name or ID of the token")
-    add_home(*actions.choices.values())
 
 
 def period(text: str) -> timedelta:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.http.urls import without_credentials
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import changes
@@ -34,7 +34,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for action in (put, remove):
         action.add_argument("pattern", help="Project name, or a prefix such as 'acme-*'")
     put.add_argument("source", help="upstream, private, or the URL of an index")
-    add_home(*actions.choices.values())
 
 
 def run(args: argparse.Namespace) -> int:

@@ -20,7 +20,7 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.quantities import parse_duration
 from dpip.base.units import counted
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary, terminal_of
 from dpip.features.published import reading
@@ -66,7 +66,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     refresh = actions.add_parser("refresh", help="Look for updates of the followed indexes")
     refresh.add_argument("--wait", action="store_true", help="Wait for the result")
     listing = actions.add_parser("list", help="List the indexes that you publish or follow")
-    add_home(publish, use, remove, refresh, listing)
     add_json(publish, use, remove, refresh, listing)
 
 

@@ -25,7 +25,7 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.base.units import counted, format_size
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
-from dpip.cli.arguments import add_home, add_json, add_targets
+from dpip.cli.arguments import add_json, add_targets
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
@@ -121,7 +121,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     remove.add_argument("snapshot", metavar="SNAPSHOT", help="FILE.car or a CID")
     for action in (create, show, use):
         action.add_argument("-q", "--quiet", action="store_true", help="Hide progress")
-    add_home(*actions.choices.values())
     add_json(*actions.choices.values())
 
 

@@ -7,7 +7,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_json
 from dpip.features.published import reading
 from dpip.home import prepare
 
@@ -23,10 +23,9 @@ if TYPE_CHECKING:
 def action(
     actions: Actions, name: str, act: Callable[[argparse.Namespace], int], summary: str
 ) -> argparse.ArgumentParser:
-    """Declare a command with `--home` and `--json`, and return its parser."""
+    """Declare a command with `--json`, and return its parser."""
     parser = actions.add_parser(name, help=summary)
     parser.set_defaults(act=act)
-    add_home(parser)
     add_json(parser)
     return parser
 
