@@ -12,6 +12,7 @@ import json
 import os
 import sys
 import time
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -25,7 +26,7 @@ from dpip.client.ipc.code import code_digest, code_state
 from dpip.home import Home, disk_errors, prepare
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 STARTED_WITH = "DPIP_STARTED_WITH"
 """Variable that hands `RunningNode.variables` to a new node, as JSON."""
@@ -52,17 +53,31 @@ class RunningNode(NamedTuple):
         return self.code_state == code_state() or self.code_digest == code_digest()
 
 
+def attempts(seconds: float, pause: float) -> Iterator[None]:
+    """Yield at once, and again after each pause, until the seconds have passed."""
+    deadline = time.monotonic() + seconds
+    yield
+    while time.monotonic() <= deadline:
+        time.sleep(pause)
+        yield
+
+
+def wait_for_lock(lock: Path, seconds: float) -> Callable[[], None]:
+    """Take a lock, and return what releases it. Raises TimeoutError and other kinds of OSError."""
+    for _ in attempts(seconds, 0.01):
+        with contextlib.suppress(TimeoutError):
+            return try_lock(lock)
+    raise TimeoutError(lock)
+
+
 @contextlib.contextmanager
 def home_lock(home: Path) -> Iterator[None]:
     """Lock a home for one node. Raises AlreadyRunning, OnAnotherMachine and HomeNotWritable."""
     try:
         prepare(home)
         Home(home).claim_databases()
-        try:
-            release = try_lock(Home(home).node_lock)
-        except TimeoutError:
-            time.sleep(0.05)  # `is_locked` holds the lock for a moment
-            release = try_lock(Home(home).node_lock)
+        # `is_locked` holds the lock for a moment.
+        release = wait_for_lock(Home(home).node_lock, 0.05)
     except TimeoutError:
         found = read_record(home)
         where = f" at {found.url} (process {found.pid})" if found else ""
@@ -142,7 +157,6 @@ def _places(home: Path) -> list[Path]:
 
 def temporary_home(home: Path) -> Path:
     """Return the directory for the copy of a read-only home, see `stores.py`."""
-    import hashlib
     import tempfile
 
     try:
@@ -150,7 +164,7 @@ def temporary_home(home: Path) -> Path:
     except FileNotFoundError:
         # /tmp is read-only as well; these are in memory.
         folder = os.environ.get("XDG_RUNTIME_DIR") or "/dev/shm"
-    name = hashlib.sha256(os.fsencode(home.resolve())).hexdigest()[:16]
+    name = sha256(os.fsencode(home.resolve())).hexdigest()[:16]
     return Path(folder) / f"dpip-{user_id()}-{name}"
 
 
