@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dpip.features.guard.operations import GuardOperations
 from dpip.features.guard.service import GuardService
 from dpip.features.mirror.layer import MirrorLayer
 from dpip.features.mirror.operations import NodeSync
@@ -86,7 +85,7 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
     private, guard, published = features.private, features.guard, features.published
     peers, team, mirror, web = features.peers, features.team, features.mirror, features.web
     followed = published.followed
-    sync, of_guard = NodeSync(core, followed), GuardOperations(guard, core.changes)
+    sync = NodeSync(core, followed)
     return Extensions(
         page_sources=[private.source, *team.page_sources],
         upstream_layers=[mirror, followed],
@@ -102,8 +101,8 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
         reader_tokens=[private.is_token],
         before_packages=team.before_packages,
         routes=[*private.routes, *published.routes, *peers.routes, *team.routes, *web.routes],
-        questions={**of_guard.questions, **peers.questions, **team.questions, **sync.questions},
-        changes={**private.changes, **of_guard.changes, **peers.changes, **sync.changes},
+        questions={**guard.questions, **peers.questions, **team.questions, **sync.questions},
+        changes={**private.changes, **guard.changes, **peers.changes, **sync.changes},
         live_settings={("followed_indexes",): followed.follow, **peers.live_settings},
         explainers=[guard, followed, mirror, team, peers],
         services=[guard, peers, published, private, team, web],

@@ -18,6 +18,7 @@ from dpip.base.system.processes import start_time
 from dpip.features.guard.advisories import NoOsvData
 from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.catalogs import Guards
+from dpip.features.guard.copies import Copy
 from dpip.features.guard.feeds import local_place
 from dpip.features.guard.judge import RulesJudge
 from dpip.features.guard.news import VerdictNews
@@ -26,6 +27,7 @@ from dpip.features.guard.policy import ClientActivity, Guard, GuardPolicy
 from dpip.features.guard.release_rules import GuardRules
 from dpip.features.guard.rules import WITHHELD, Subject, version_of
 from dpip.features.guard.serving import BlockedContent
+from dpip.features.guard.store import add_ruling
 from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
 from dpip.node.monitoring.refusals import Explainer, Refusal
@@ -35,12 +37,12 @@ from dpip.simple.routing import uploads_of
 from koinode.errors import UnreadableState
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from prometheus_client import Metric
 
+    from dpip.features.guard.copies import Judgement, Suspects
     from dpip.features.guard.rules import Notice
     from dpip.features.peers.koi_node import KoiConnection
+    from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
 
 INTERVAL = 2.0
@@ -51,15 +53,14 @@ LOCK_AGE = 3600.0
 
 
 class GuardService(Service, Explainer):
-    """The guard of a node. `koi` has the KOI node, by which blocks reach other nodes."""
+    """The guard of a node. `koi` has the KOI node, by which blocks reach other nodes.
+
+    In the operations of the admin API, a subject is text, as in `dpip block`.
+    """
 
     def __init__(self, core: NodeCore, koi: KoiConnection) -> None:
         settings, stored, index = core.settings, core.stored, core.index
         self._core = core
-        self._pages = core.pages
-        self._settings = settings
-        self._index = index
-        self._supervisor = core.supervisor
         self._koi = koi
         self._reviewing, self._publishing = asyncio.Lock(), asyncio.Lock()
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
@@ -78,19 +79,35 @@ class GuardService(Service, Explainer):
         self.page_filter = WithheldFiles(self.guards)
         content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
         self.rules = GuardRules(self.guards, content, on_reload=self._spread_rules)
-        self.sweeper = UvSweeper(self.guards, core)
+        self._sweeper = UvSweeper(self.guards, core)
+        self.questions: Operations = {
+            "guard_status": self.status,
+            "explain": self._explain,
+            "is_private": self._ask_is_private,
+            "warnings": self._warnings,
+        }
+        self.changes: Operations = {
+            # These three are too long for a GET.
+            "suspects": self._suspects,
+            "forbidden_copies": self._forbidden_copies,
+            "examine_copies": self._examine_copies,
+            "dismiss_alarms": self._dismiss_alarms,
+            "set_locked_hashes": self._set_locked_hashes,
+            # Also on a member, a block holds for plain uv when `dpip block` returns.
+            **core.changes.operation(add_ruling, lambda _: self._sweeper.sweep_if_due()),
+        }
 
     def is_private(self, subject: Subject) -> bool:
         """Return whether only readers may learn of a project, a release or a file. Blocks."""
-        if self._index.is_restricted():
+        index, name = self._core.index, subject.name
+        if index.is_restricted():
             # `share_upstream` is off, as it is if upstream needs a login: any name may be a secret.
             return True
         if subject.sha256:
-            return self._index.private_files.is_private(subject.sha256)
-        name = subject.name
-        if self._index.routes().extends(name):
+            return index.private_files.is_private(subject.sha256)
+        if index.routes().extends(name):
             return self._is_only_uploaded(subject)
-        return self._index.is_private(name) or self.guards.is_only_on_extra_index(name)
+        return index.is_private(name) or self.guards.is_only_on_extra_index(name)
 
     def _is_only_uploaded(self, subject: Subject) -> bool:
         """Return whether a subject is a release of a public project that upstream does not have."""
@@ -106,12 +123,12 @@ class GuardService(Service, Explainer):
 
     def start(self, url: str) -> None:
         """Start the background tasks."""
-        supervisor = self._supervisor
+        supervisor = self._core.supervisor
         supervisor.start("guard: rules", self._maintain, every=INTERVAL)
         supervisor.start("guard: alarms", self._watch, every=INTERVAL)
         # For verdicts of peers, new caches, and rules that were made without a node.
-        supervisor.start("guard: caches of uv", self.sweeper.sweep_if_due, every=INTERVAL)
-        if self._settings.osv_feeds:
+        supervisor.start("guard: caches of uv", self._sweeper.sweep_if_due, every=INTERVAL)
+        if self._core.settings.osv_feeds:
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
 
     async def aclose(self) -> None:
@@ -125,7 +142,7 @@ class GuardService(Service, Explainer):
                 self.watch.history.add(activity.requests, activity.downloads)
         self.watch.history.close()
 
-    async def set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
+    async def _set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
         """Exempt the files in the lock files of a command from the cooldown while it runs."""
         self._locked[pid, start_time(pid)] = time.monotonic(), frozenset(hashes)
         await self._update_locked()
@@ -150,16 +167,16 @@ class GuardService(Service, Explainer):
         # On a full disk the rule holds here and in the team, and `_maintain` tells peers later.
         with contextlib.suppress(UnreadableState):
             await self._publish()
-        if self._settings.team:
+        if self._core.settings.team:
             # Requests wait while the team's rules are applied, and a large cache takes seconds.
-            self._supervisor.start("guard: new rules for uv", self.sweeper.sweep_if_due)
+            self._core.supervisor.start("guard: new rules for uv", self._sweeper.sweep_if_due)
         else:
-            await self.sweeper.sweep_if_due()
+            await self._sweeper.sweep_if_due()
 
     async def judge(self) -> RulesJudge:
         """Return a judge of copies, once the feeds are loaded and all pages are stored."""
         await self.policy.wait_for_feeds()
-        await self._pages.writes.finish_all()
+        await self._core.pages.writes.finish_all()
         return RulesJudge(self.guards, self._core)
 
     async def _publish(self) -> None:
@@ -170,16 +187,11 @@ class GuardService(Service, Explainer):
     async def review(self) -> None:
         """Bring the history and the alarms up to date."""
         async with self._reviewing:
-            await self._pages.writes.finish_all()
+            await self._core.pages.writes.finish_all()
             activity = self.guard.activity
             if activity.requests or activity.downloads or self.watch.is_behind:
                 self.guard.activity = ClientActivity()
                 self._downloaded |= await asyncio.to_thread(self.watch.review, activity)
-
-    async def warnings_for(self, client: str, since: float) -> list[Notice]:
-        """Return the warnings about the files that a client has got since a `time.monotonic`."""
-        await self._pages.writes.wait_for_urgent(since, self._settings.timeouts.deletion_check)
-        return [notice for at, to, notice in self.guard.warnings if at >= since and to == client]
 
     async def holdings(self, subject: Subject) -> list[Holding]:
         """Return the copies that this node knows of."""
@@ -193,16 +205,53 @@ class GuardService(Service, Explainer):
         alarms, policy = await asyncio.to_thread(self.watch.alarms), self.policy
         return {"cooldown": policy.longest_cooldown, "blocks": len(policy.blocks), "alarms": alarms}
 
-    async def explain(self, subject: Subject) -> dict[str, Any]:
+    async def _explain(self, subject: str) -> dict[str, Any]:
         """Return the decisions and alarms about a subject, after asking its index."""
-        name = subject.name
+        wanted = Subject.parse(subject)
+        name = wanted.name
         await self.policy.wait_for_feeds()
         with contextlib.suppress(DpipError):
             if name and not await asyncio.to_thread(self.guards.is_only_on_extra_index, name):
                 await self._ask_source(PageRequest(name, Freshness.CONFIRMED))
         with contextlib.suppress(DpipError):
             await self.review()
-        return await asyncio.to_thread(self.watch.explain, subject)
+        return await asyncio.to_thread(self.watch.explain, wanted)
+
+    async def _dismiss_alarms(self, subjects: list[str]) -> list[Notice]:
+        """Dismiss the alarms about subjects, or all without any. Raises UsageError."""
+        return await asyncio.to_thread(self.watch.dismiss, list(map(Subject.parse, subjects)))
+
+    async def _ask_is_private(self, subject: str) -> bool:
+        return await asyncio.to_thread(self.is_private, Subject.parse(subject))
+
+    async def _warnings(self, since: str, client: str) -> dict[str, Any]:
+        """Return the warnings about files that the caller got since a time of `time.time`.
+
+        `alarms` are about malware that was served earlier. Each is returned to one command only.
+        """
+        core, began = self._core, time.monotonic() - (time.time() - float(since))
+        await core.pages.writes.wait_for_urgent(began, core.settings.timeouts.deletion_check)
+        found = [notice for at, to, notice in self.guard.warnings if at >= began and to == client]
+        alarms: list[Notice] = []
+        # A full disk must not keep the warnings from the user.
+        with contextlib.suppress(DpipError):
+            alarms = await asyncio.to_thread(self.watch.untold_alarms)
+        return {"warnings": found, "alarms": alarms}
+
+    # What `NodeJudge` asks. Each copy is given as the fields of `Copy`.
+
+    async def _suspects(self, names: list[str]) -> Suspects:
+        return await asyncio.to_thread((await self.judge()).suspects, names)
+
+    async def _forbidden_copies(self, copies: list[list[Any]]) -> list[Judgement]:
+        judge, given = await self.judge(), [Copy(*each) for each in copies]
+        return await asyncio.to_thread(judge.forbidden, given)
+
+    async def _examine_copies(
+        self, copies: list[list[Any]], seen_at: dict[str, str], *, are_new: bool
+    ) -> list[Judgement]:
+        judge, given = await self.judge(), [Copy(*each) for each in copies]
+        return await asyncio.to_thread(judge.examine, given, seen_at, are_new=are_new)
 
     def left_out(self, names: list[str]) -> Refusal | None:
         """Return why releases are withheld, for the first of these projects that has any."""
@@ -217,22 +266,19 @@ class GuardService(Service, Explainer):
 
     async def metrics(self) -> list[Metric]:
         """Return the numbers of blocks and alarms."""
-        return await asyncio.to_thread(lambda: list(self._collect()))
-
-    def _collect(self) -> Iterator[Metric]:
         text = "Blocks by the owner and by trusted nodes."
-        yield GaugeMetricFamily("dpip_guard_blocks", text, len(self.policy.blocks))
+        blocks = GaugeMetricFamily("dpip_guard_blocks", text, len(self.policy.blocks))
         text = "Alarms of the last 30 days; see `dpip status`."
         alarms = GaugeMetricFamily("dpip_guard_alarms", text, labels=["kind"])
         with contextlib.suppress(DpipError):
-            counts = Counter(alarm.kind for alarm in self.watch.alarms())
+            counts = Counter(alarm.kind for alarm in await asyncio.to_thread(self.watch.alarms))
             for kind in ALARMS:
                 alarms.add_metric([kind.value], counts[kind])
-        yield alarms
+        return [blocks, alarms]
 
     async def _watch(self) -> None:
         # An install that is running gets the processor first.
-        seen, timeouts = 0, self._settings.timeouts
+        seen, timeouts = 0, self._core.settings.timeouts
         for _ in range(MAX_WAITS):
             activity = self.guard.activity
             before, seen = seen, activity.requests.total() + activity.files
@@ -250,11 +296,11 @@ class GuardService(Service, Explainer):
 
     async def _ask_source(self, request: PageRequest) -> None:
         """Bring a stored page up to date. No client has asked for it, so no filter counts it."""
-        await self._pages.of_source(self.guard.source_of(request.name)).get(request)
+        await self._core.pages.of_source(self.guard.source_of(request.name)).get(request)
 
     async def _follow_feeds(self) -> None:
         """Load the feeds as often as pages expire, and when a local one changes."""
-        settings = self._settings
+        settings = self._core.settings
         places = [local_place(settings.home, feed) for feed in settings.osv_feeds]
         loaded, due = None, 0.0
         while True:
@@ -269,7 +315,7 @@ class GuardService(Service, Explainer):
 
     async def _load_feeds(self) -> None:
         """Run `dpip rules osv update`: in this process, a large feed would slow down requests."""
-        settings, pipes = self._settings, asyncio.subprocess
+        settings, pipes = self._core.settings, asyncio.subprocess
         environ = {
             **os.environ,
             "DPIP_HOME": str(settings.home),
