@@ -56,15 +56,15 @@ COMMANDS: dict[str, tuple[str, str]] = {
         "List and explain rules; make exceptions and routes",
     ),
     "rules allow": (
-        "features.guard.commands.allow",
+        "features.guard.commands.block",
         "Exempt a release from the cooldown for a while",
     ),
-    "rules dismiss": ("features.guard.commands.dismiss", "Stop showing the alarms about a package"),
+    "rules dismiss": ("features.guard.commands.reports", "Stop showing the alarms about a package"),
     "rules explain": (
-        "features.guard.commands.explain",
+        "features.guard.commands.reports",
         "Show why a release is served or not, and its alarms",
     ),
-    "rules who-has": ("features.guard.commands.who_has", "Find the machines that have a package"),
+    "rules who-has": ("features.guard.commands.reports", "Find the machines that have a package"),
     "rules osv": (
         "features.guard.commands.osv",
         "Load the records of malware",

@@ -1,4 +1,4 @@
-"""`dpip block`: make and lift blocks. `dpip rules allow` makes its rulings here, too.
+"""`dpip block` makes and lifts blocks. `dpip rules allow` exempts a release from the cooldown.
 
 Rules need no node. A running node has applied them when the command returns.
 """
@@ -44,24 +44,28 @@ WHY_HELP = "The reason, which is logged and shown to clients"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Declare the options."""
+    """Declare the options of the command that the parser is for."""
     add = parser.add_argument
-    add("subjects", metavar="PACKAGE", nargs="+", help=PACKAGE_HELP)
-    add("--why", metavar="TEXT", default="", help=f"{WHY_HELP}; required, except with --undo")
-    add("--undo", action="store_true", help="Lift a block that was made in this home")
+    if parser.prog.endswith(" allow"):
+        parser.set_defaults(ruling=Action.ALLOW)
+        add("subjects", metavar="NAME==VERSION", nargs=1, help="The release")
+        text = "How long the exception lasts, such as 12h (default: 3d); 0 ends it"
+        add("--for", dest="duration", metavar="DURATION", default="3d", help=text)
+        add("--why", metavar="TEXT", required=True, help=WHY_HELP)
+    else:
+        parser.set_defaults(ruling=Action.BLOCK)
+        add("subjects", metavar="PACKAGE", nargs="+", help=PACKAGE_HELP)
+        add("--why", metavar="TEXT", default="", help=f"{WHY_HELP}; required, except with --undo")
+        text = "Lift a block that was made in this home"
+        add("--undo", dest="ruling", action="store_const", const=Action.UNBLOCK, help=text)
     add_home(parser)
     add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:
-    """Make or lift blocks; returns the exit code. Raises UsageError."""
-    return rule(Action.UNBLOCK if args.undo else Action.BLOCK, args.subjects, args)
-
-
-def rule(action: Action, subjects: list[str], args: argparse.Namespace) -> int:
     """Make a ruling about each subject, after checking all of them. Raises UsageError."""
     home = settings.load().home
-    rulings = [_ruling(action, text, args, home) for text in subjects]
+    rulings = [_ruling(args.ruling, text, args, home) for text in args.subjects]
     lines = [line for ruling in rulings for line in _add(ruling, home)]
     print_result(msgspec.to_builtins(rulings), *lines, as_json=args.json, is_prose=True)
     return 0

@@ -1,0 +1,109 @@
+"""The commands about what the node has observed: `dpip rules explain`, `who-has` and `dismiss`.
+
+They start the node if necessary.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.cli.arguments import PACKAGE_HELP, add_home, add_json
+from dpip.cli.output import Progress, print_result
+from dpip.client import control
+from dpip.client.ipc.admin import Admin
+from dpip.features.guard.environments import remember_environments, used_environments, uv_tools
+from dpip.features.guard.rules import Subject, moment, short_line
+from dpip.resolver.packing import launcher_cache
+from dpip.simple.repository import FileNotFound
+
+if TYPE_CHECKING:
+    import argparse
+
+    from dpip.settings import Settings
+
+Result = tuple[Any, list[str]]
+"""What `--json` prints, and the lines for people."""
+NOT_SEEN = (
+    "environments that only plain pip, uv or other tools have used, those of scripts in uv's cache,"
+    " and containers; `dpip doctor` in a project adds its environment"
+)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options of the command that the parser is for."""
+    command, add = parser.prog.rpartition(" ")[2], parser.add_argument
+    parser.set_defaults(command=command)
+    if command == "dismiss":
+        add("subjects", metavar="PACKAGE", nargs="*", help="NAME, or NAME==VERSION for one release")
+        add("--all", action="store_true", help="Dismiss all alarms")
+    else:
+        add("subject", metavar="PACKAGE", help=PACKAGE_HELP)
+    add_home(parser)
+    add_json(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one command; returns the exit code. Raises FileNotFound and UsageError."""
+    command = {"explain": _explain, "who-has": _who_has, "dismiss": _dismiss}[args.command]
+    answer, lines = command(args, settings.load())
+    print_result(answer, *lines, as_json=args.json, is_prose=True)
+    return 0
+
+
+def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
+    """Say why a release is served or not, with its alarms."""
+    subject = Subject.parse(args.subject)
+    found = Admin(loaded.home, control.ensure_running(loaded)).get("explain", subject=subject)
+    groups: dict[tuple[str, str, str], list[str]] = {}
+    for file in found["files"]:
+        group = groups.setdefault((file["decision"], file["reason"], file["hint"]), [])
+        group.append(f"  {file['filename']}")
+    lines = [f"blocked: {found['blocked']}"] if found["blocked"] and not groups else []
+    for (decision, reason, hint), files in groups.items():
+        lines += [f"{decision}: {reason}", *files]
+        if decision == "blocked":
+            lines.append(f"  hint: find installed copies with `dpip rules who-has {subject}`")
+        elif hint:
+            lines.append(f"  hint: {hint}")
+    lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in found["alarms"]]
+    if not lines:
+        raise FileNotFound(f"no file of {subject} is known", hint="check the name and the version")
+    return found, lines
+
+
+def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
+    """Find the copies of a package. The node asks the members of its team."""
+    subject = Subject.parse(args.subject)
+    admin = Admin(loaded.home, control.ensure_running(loaded))
+    packed = Path(launcher_cache()).glob("packs/*")
+    tools = uv_tools(os.environ).glob("*/")
+    remember_environments(loaded.home, [*used_environments((), os.environ), *packed, *tools])
+    with Progress("asking the nodes"):
+        found = admin.get("who_has", subject=subject)
+    phrases = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
+    nodes: dict[str, list[str]] = {}
+    for copy in found["copies"]:
+        node = f"{copy['node']} on {copy['machine']} ({copy['url'] or 'this home'})"
+        where = f"{phrases.get(copy['kind'], '')} {copy['where']}"
+        line = f"{copy['release']}  since {moment(copy['since'])}  {where}"
+        nodes.setdefault(short_line(node), []).append(f"  {short_line(line)}")
+    lines = [line for node, copies in nodes.items() for line in (node, *copies)]
+    lines.append(f"Found {subject} at {len(nodes)} of {found['answered']} nodes that answered.")
+    lines += [short_line(f"No answer from {at}: {why}") for at, why in found["unanswered"].items()]
+    lines.append(f"Not seen: {NOT_SEEN}.")
+    return found | {"not_seen": NOT_SEEN}, lines
+
+
+def _dismiss(args: argparse.Namespace, loaded: Settings) -> Result:
+    """Stop showing alarms that the owner has dealt with."""
+    if bool(args.subjects) == args.all:
+        raise UsageError("name packages, or use --all", hint="`dpip status` lists the alarms")
+    subjects = [str(Subject.parse(text)) for text in args.subjects]
+    admin = Admin(loaded.home, control.ensure_running(loaded))
+    dismissed = admin.post("dismiss_alarms", subjects=subjects)
+    lines = [f"Dismissed {alarm['kind']}: {alarm['message']}" for alarm in dismissed]
+    return dismissed, lines or ["There are no alarms"]
