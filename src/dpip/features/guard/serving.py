@@ -203,13 +203,12 @@ class BlockedContent:
         state = (guard.policy.version, guard.catalog.last_change(), self._archives.newest())
         if state == self._state:
             return
-        files = [(sha256, sha256, "") for sha256 in guard.policy.by_hash]
+        files = [(sha256, "") for sha256 in guard.policy.by_hash]
         files += self._suspects()
         blocked = {}
-        for key, sha256, filename in files:
-            notice = guard.about_file(key, filename)
-            # A file whose hash is unknown has never been downloaded, and so has no blocks.
-            if notice and notice.kind is NoticeKind.BLOCKED and not sha256.startswith("url-"):
+        for sha256, filename in files:
+            notice = guard.about_file(sha256, filename)
+            if notice and notice.kind is NoticeKind.BLOCKED:
                 reason = "" if self._is_private(sha256) else notice.message
                 blocked[sha256] = reason, self._roots_of(sha256)
         # Only then, because this hides the chunks again that `note_links` has released.
@@ -219,8 +218,8 @@ class BlockedContent:
             self._parts = {part: reason for root, reason in pairs for part in self._below(root)}
         self._state, self._blocked = state, blocked
 
-    def _suspects(self) -> Iterator[tuple[str, str, str]]:
-        """Yield the files that may be blocked by name, as `Guard.known_files` does."""
+    def _suspects(self) -> Iterator[tuple[str, str]]:
+        """Yield the SHA-256 and the name of each file that may be blocked by its project."""
         catalog, policy = self._guard.catalog, self._guard.policy
         # A mirror has too many projects to look them all up for each scan. That is done only for
         # new feeds, and otherwise for the projects that have changed.
@@ -233,16 +232,12 @@ class BlockedContent:
         quarantined = catalog.quarantined()
         for name in {*policy.by_name, *self._malicious, *quarantined}:
             rules = self._guard.rules(name)
-            rows = self._guard.known_files(name)
             # The store is shared, so files of this name from other indexes have blocks in it too.
-            for url in catalog.indexes_with_files(name):
-                others = catalog.for_index(url).known_files(name)
-                rows += [
-                    (file.sha256, file.sha256, file.filename) for file in others if file.sha256
-                ]
-            for row in rows:
-                if name in quarantined or rules.block(version_of(name, row[2])):
-                    yield row
+            for file in catalog.files_of_all_indexes(name):
+                is_suspect = name in quarantined or rules.block(version_of(name, file.filename))
+                # A file whose hash is unknown has never been downloaded, and so has no blocks.
+                if is_suspect and file.sha256:
+                    yield file.sha256, file.filename
 
     def _roots_of(self, sha256: str) -> list[CID]:
         # A small file is a single raw block. This is its CID in hexadecimal (f): version 1 (01),
