@@ -123,15 +123,7 @@ class Team:
                 cast("Teams", RulesInMemory()),
                 TeamClient(invitation, settings, connection),
             )
-            membership = Membership(
-                client,
-                store,
-                apply,
-                copies,
-                "simulated",
-                report=MemberReport,
-                timeouts=settings.timeouts,
-            )
+            membership = Membership(client, store, apply, copies, MemberReport)
             self.stack.push_async_callback(client.aclose)
             self.stack.push_async_callback(membership.aclose)
             self.stack.callback(asyncio.create_task(membership.follow()).cancel)

@@ -89,9 +89,9 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
     return Extensions(
         page_sources=[private.source, *team.page_sources],
         upstream_layers=[mirror, followed],
-        page_copies=team.page_copies,
+        page_copies=team.copies,
         page_filters=[guard.page_filter],
-        file_sources=[peers.exchange, *team.file_sources],
+        file_sources=[peers.exchange, *team.copies],
         peers=peers.network,
         metadata_peers=peers.exchange.metadata,
         remote_files=[peers.exchange, followed],

@@ -122,8 +122,9 @@ class Member:
 
     async def problem(self) -> str | None:
         """Ask for the rules, as a command does; return the slug of what went wrong."""
-        assert self.node.features.team.membership is not None
-        found = (await self.node.features.team.membership.status())["problem"]
+        status = await self.node.features.team.status()
+        assert status is not None
+        found = status["problem"]
         return str(found["error"]) if found else None
 
     def sleep(self) -> None:

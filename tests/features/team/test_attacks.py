@@ -178,11 +178,11 @@ async def test_an_answer_has_a_size_limit(office: Office) -> None:
             await asyncio.sleep(0)
 
     office.front = oversized
-    assert alice.node.features.team.membership is not None
     # The second question is for the key, whose answer is small.
     for limit in ("100,000", "4,096"):
-        problem = (await alice.node.features.team.membership.status())["problem"]
-        assert problem["message"].endswith(f"is larger than {limit} bytes")
+        status = await alice.node.features.team.status()
+        assert status is not None
+        assert status["problem"]["message"].endswith(f"is larger than {limit} bytes")
     await assert_still_blocked(alice, "not-the-team")
 
 

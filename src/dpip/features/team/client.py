@@ -82,7 +82,7 @@ class TeamClient:
         connection: ConnectionSettings | None = None,
     ) -> None:
         self.invitation = invitation
-        self._settings = settings
+        self.settings = settings
         self._pool = AsyncPool()
         self._connection = connection
         self._login = {"Authorization": f"Bearer {invitation.token}"}
@@ -118,7 +118,7 @@ class TeamClient:
         """Return the node's verified answer. Raises TeamError."""
         url = self.invitation.url
         try:
-            if self._settings.offline:
+            if self.settings.offline:
                 raise TeamUnreachable(
                     f"the team's node {url} is not asked, because dpip is offline",
                     hint="turn off the setting offline",
@@ -130,8 +130,8 @@ class TeamClient:
                 await self._pool.disconnect()
             if not self.is_connected:
                 # Without the token. Whoever cannot sign the answer gets nothing more.
-                await self._exchange(protocol.AskKey(), {}, MAX_HELLO)
-            answer = await self._exchange(question, self._login, self._settings.page_size_limit)
+                await self._exchange(protocol.AskKey())
+            answer = await self._exchange(question)
             if isinstance(answer, protocol.TokenRefused):
                 raise InvitationRefused(
                     f"the team's node {url} refuses the invitation: it is wrong, has expired or"
@@ -154,9 +154,7 @@ class TeamClient:
         if not self.is_connected:
             return None
         try:
-            answer = await self._exchange_once(
-                question, self._login, self._settings.page_size_limit
-            )
+            answer = await self._exchange_once(question)
         except TeamError:
             return None
         # While the question was open, the machine may have slept or another question have failed.
@@ -183,25 +181,24 @@ class TeamClient:
         """Close all connections."""
         await self._pool.aclose()
 
-    async def _exchange(
-        self, question: protocol.Question, headers: dict[str, str], limit: int
-    ) -> protocol.Answer:
+    async def _exchange(self, question: protocol.Question) -> protocol.Answer:
         """Ask a question, and once more if it fails at once."""
         began = time.monotonic()
         try:
-            return await self._exchange_once(question, headers, limit)
+            return await self._exchange_once(question)
         except TeamUnreachable:
             # The server may have closed an idle connection, and aiohttp does not repeat a POST.
             # That shows at once. After a slow failure, a second one would only double the wait.
-            if time.monotonic() - began > self._settings.timeouts.team_rules_after_silence:
+            if time.monotonic() - began > self.settings.timeouts.team_rules_after_silence:
                 raise
-        return await self._exchange_once(question, headers, limit)
+        return await self._exchange_once(question)
 
-    async def _exchange_once(
-        self, question: protocol.Question, headers: dict[str, str], limit: int
-    ) -> protocol.Answer:
+    async def _exchange_once(self, question: protocol.Question) -> protocol.Answer:
         base, received = self.invitation.url, bytearray()
-        url = base + protocol.PATH
+        url, headers, limit = base + protocol.PATH, self._login, self.settings.page_size_limit
+        if isinstance(question, protocol.AskKey):
+            # It may go to a stranger.
+            headers, limit = {}, MAX_HELLO
         # The signature covers the nonce, so that an earlier answer cannot be replayed.
         request = msgspec.json.encode(protocol.TeamRequest(secrets.token_hex(16), question))
         try:
@@ -240,13 +237,13 @@ class TeamClient:
         transport = partial(AsyncTransport, url, self._connection, pool=self._pool)
         if not self._files:
             login = FixedLogin(url, self._login["Authorization"])
-            with_token = partial(transport, timeout=self._settings.upstream_timeout, login=login)
-            client = partial(IndexClient, url, retry_pause=self._settings.timeouts.index_retry)
+            with_token = partial(transport, timeout=self.settings.upstream_timeout, login=login)
+            client = partial(IndexClient, url, retry_pause=self.settings.timeouts.index_retry)
             self._files = {
                 False: client(transport=with_token()),
                 True: client(transport=with_token(headers={PUBLIC_ONLY: "1"})),
             }
-        timeout = self._settings.timeouts.team_response
+        timeout = self.settings.timeouts.team_response
         if is_held:
             timeout += protocol.HOLD
         # No login, not even one from netrc: the caller decides whether the token is sent.

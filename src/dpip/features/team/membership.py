@@ -16,7 +16,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
+import socket
 import time
+from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -41,11 +44,11 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from dpip.base.invitation import Invitation
-    from dpip.base.timeouts import Timeouts
     from dpip.features.guard.watch import Holding
     from dpip.features.team.client import TeamClient
     from dpip.features.team.protocol import Answer, MemberReport
     from dpip.features.team.stored_rules import Teams
+    from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
 MAX_AGE = 2.0
@@ -94,15 +97,12 @@ class Membership:
         teams: Teams,
         apply: Callable[[], Awaitable[None]],
         copies: Callable[[Subject], Awaitable[list[Holding]]],
-        machine: str,
-        *,
         report: Callable[[], MemberReport],
-        timeouts: Timeouts,
     ) -> None:
         self._report = report
-        self._timeouts = timeouts
+        self._timeouts = client.settings.timeouts
         self._copies = copies
-        self._machine = machine
+        self._machine = _machine(client.settings)
         self._client = client
         self._teams = teams
         self._apply = apply
@@ -172,11 +172,6 @@ class Membership:
             if news is None:
                 # The question was not held open, so the member polls.
                 await asyncio.sleep(next_time - time.monotonic())
-
-    async def status(self) -> dict[str, Any]:
-        """Ask the team's node, and return what `describe` does."""
-        await self.refresh()
-        return self.describe()
 
     def describe(self) -> dict[str, Any]:
         """Return the `url`, the `age` of the rules in seconds or None, and a `problem` or None."""
@@ -252,3 +247,8 @@ class Membership:
             self._stored_rules = None
             message = f"the team's new rules cannot be stored: {error.message}"
             raise TeamError(message, hint=error.hint) from None
+
+
+def _machine(settings: Settings) -> str:
+    """Return by what a member is known to its team. Several homes may be on one machine."""
+    return f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"

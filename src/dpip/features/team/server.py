@@ -61,11 +61,7 @@ class TeamServer:
         members: Members,
         key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
-        self._settings = core.settings
-        self._stored = core.stored
-        self._index = core.index
-        self._pages = core.pages
-        self._defaults = core.defaults
+        self._core = core
         self._tokens = PrivatePackages(core.stored.state)
         self._guard = guard
         self._members = members
@@ -132,13 +128,13 @@ class TeamServer:
         if not is_valid_name(project_of(name)) or name != normalize(name):
             return Nothing()
         # A member whose rules are a moment behind must not take one kind of page for the other.
-        if self._index.is_private(name):
+        if self._core.index.is_private(name):
             return Nothing() if question.index else await self._own_page(question)
         return await self._public_page(question) if question.index else Nothing()
 
     async def _own_page(self, question: AskPage) -> Answer:
         wanted = PageRequest(question.name, Freshness.CONFIRMED, Purpose.INSTALL)
-        page = await self._pages.rendered.get(await self._pages.get(wanted))
+        page = await self._core.pages.rendered.get(await self._core.pages.get(wanted))
         headers = {"content-type": f"{MEDIA_PREFIX}v1+json", "etag": page.etag}
         if page.etag == question.etag:
             return PageAnswer(PageResponse("", 304, headers))
@@ -146,20 +142,18 @@ class TeamServer:
 
     async def _public_page(self, question: AskPage) -> Answer:
         """Return upstream's own bytes, so that locks are the same. The member applies the rules."""
-        name, catalog = question.name, self._stored.catalog
-        if question.index != self._index.upstream.root:
+        name = question.name
+        if question.index != self._core.index.upstream.root:
             return Nothing()
         try:
             page = await asyncio.wait_for(
-                self._pages.upstream.get(PageRequest(name, Freshness.CONFIRMED)),
-                self._settings.timeouts.team_page,
+                self._core.pages.upstream.get(PageRequest(name, Freshness.CONFIRMED)),
+                self._core.settings.timeouts.team_page,
             )
         except TimeoutError:
             return Nothing()
-        record, stored = (
-            catalog.page_record(name),
-            await asyncio.to_thread(lambda: page.content.response),
-        )
+        record = self._core.stored.catalog.page_record(name)
+        stored = await asyncio.to_thread(lambda: page.content.response)
         if record is None or stored is None or stored.url != f"{question.index}{name}/":
             return Nothing()
         if stored.has_login or not stored.accepts_json:
@@ -168,7 +162,7 @@ class TeamServer:
         if question.etag is not None and question.etag == record.etag:
             stored = PageResponse(stored.url, 304, headers)
         # A client certificate or a VPN may protect the index. The member then shares as little.
-        has_login = self._index.is_restricted()
+        has_login = self._core.index.is_restricted()
         return PageAnswer(msgspec.structs.replace(stored, headers=headers, has_login=has_login))
 
     async def serial(self) -> int:
@@ -176,11 +170,11 @@ class TeamServer:
         return (await self._rules()).serial
 
     def _version(self) -> tuple[Routes, int]:
-        return self._index.routes(), self._guard.policy.version
+        return self._core.index.routes(), self._guard.policy.version
 
     async def _rules(self) -> RulesAnswer:
         await self._guard.policy.wait_for_feeds()
-        await self._index.upstream.prepare()
+        await self._core.index.upstream.prepare()
         async with self._building:
             version = self._version()
             if self._built is None or self._built[0] != version:
@@ -201,14 +195,14 @@ class TeamServer:
         ]
         sources = routes.patterns().items()
         rules = TeamRules(
-            name=self._settings.name,
+            name=self._core.settings.name,
             routes={key: source if source == DEFAULT_SOURCE else TEAM for key, source in sources},
             rulings=rulings,
             cooldown=policy.cooldown.seconds,
             cooldown_exceptions=policy.cooldown.exceptions_without_logins(),
             malicious=policy.advisories.malicious(),
-            public_hosts=self._defaults.public_hosts.entries,
+            public_hosts=self._core.defaults.public_hosts.entries,
         )
         encoded = encode_rules(rules)
-        serial = Teams(self._stored.state).own_serial(sha256(encoded).hexdigest(), time.time())
-        return RulesAnswer(serial, encoded, protocol.index_id(self._index.upstream.root))
+        serial = Teams(self._core.stored.state).own_serial(sha256(encoded).hexdigest(), time.time())
+        return RulesAnswer(serial, encoded, protocol.index_id(self._core.index.upstream.root))

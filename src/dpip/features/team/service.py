@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
 import time
 from dataclasses import replace
 from datetime import UTC, datetime
-from functools import cached_property
-from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -34,7 +30,7 @@ from dpip.features.team.overview import (
     savings_of,
 )
 from dpip.features.team.server import TeamServer
-from dpip.features.team.sources import TeamIndex, TeamSource
+from dpip.features.team.sources import TeamIndex
 from dpip.features.team.stored_rules import Teams
 from dpip.node.access.policy import Access, Route
 from dpip.node.index import NamedSource
@@ -87,11 +83,11 @@ class TeamService(Service, Explainer):
     ) -> None:
         self._core = core
         self._guard = guard
-        self._key = key
         self.members = Members(core.stored.catalog, core.stop)
+        self._server = TeamServer(core, guard, self.members, key)
         # Members believe only what the team's node has signed, so it signs refusals too.
         self.routes = [
-            Route(protocol.PATH, POST, Access.OWN_LOGIN, self._server, refuses_logins=True)
+            Route(protocol.PATH, POST, Access.OWN_LOGIN, self._endpoint, refuses_logins=True)
         ]
         self.questions: Operations = {
             "team": self.status,
@@ -102,27 +98,24 @@ class TeamService(Service, Explainer):
         self.index: TeamIndex | None = None
         self.membership: Membership | None = None
         self.page_sources: list[NamedSource] = []
-        self.page_copies: list[TeamIndex] = []
-        self.file_sources: list[TeamSource] = []
+        self.copies: list[TeamIndex] = []
+        """Where copies of public pages and files are."""
         self.before_packages: list[Callable[[], Awaitable[None]]] = []
         if core.settings.team:
             self._join(Invitation.parse(core.settings.team))
 
     def _join(self, invitation: Invitation) -> None:
-        core, settings = self._core, self._core.settings
-        self.index = index = TeamIndex(TeamClient(invitation, settings))
+        core = self._core
+        self.index = index = TeamIndex(TeamClient(invitation, core.settings), core.index.is_private)
         self.membership = Membership(
             index.client,
             Teams(core.stored.state),
             self._apply_rules,
             self.holdings_for_team,
-            _machine(settings),
-            report=lambda: own_report(core.traffic.this_month(time.time())),
-            timeouts=settings.timeouts,
+            lambda: own_report(core.traffic.this_month(time.time())),
         )
         self.page_sources.append(NamedSource(TEAM, index, PAGE_POLICY, files=index, url=index.url))
-        self.page_copies.append(index)
-        self.file_sources.append(TeamSource(index, core.index.is_private))
+        self.copies.append(index)
         self.before_packages.append(self.membership.require_rules)
 
     async def _apply_rules(self) -> None:
@@ -159,15 +152,18 @@ class TeamService(Service, Explainer):
             await self.index.client.aclose()
 
     async def status(self) -> dict[str, Any] | None:
+        """Ask the team's node for the rules, and return what `_member_of` does."""
+        if self.membership is not None:
+            await self.membership.refresh()
+        return await self._member_of()
+
+    async def _member_of(self) -> dict[str, Any] | None:
         """Return what commands say about the team (`status.py`); None if this is no member."""
         if self.membership is None:
             return None
-        return await self._with_details(await self.membership.status())
-
-    async def _with_details(self, described: dict[str, Any]) -> dict[str, Any]:
         overridden = await asyncio.to_thread(self._core.stored.state.overridden)
         name = short_line(self._guard.policy.team.name)
-        return described | {"name": name, "overridden": overridden}
+        return self.membership.describe() | {"name": name, "overridden": overridden}
 
     async def listed_members(self) -> list[Member]:
         """Return the machines that have asked this node for the rules."""
@@ -178,7 +174,7 @@ class TeamService(Service, Explainer):
         tokens = await asyncio.to_thread(PrivatePackages(self._core.stored.state).tokens)
         now = format_time(datetime.now(UTC))
         valid = {token.name for token in tokens if token.expires is None or token.expires > now}
-        return members_of(contacts, await self._team_server.serial(), valid, time.time())
+        return members_of(contacts, await self._server.serial(), valid, time.time())
 
     async def about_members(self) -> str | None:
         """Return the members in one line, for `dpip status`; None without any."""
@@ -188,11 +184,8 @@ class TeamService(Service, Explainer):
     async def overview(self) -> TeamOverview:
         """Return all that this node knows of its team. No other node is asked."""
         core, members = self._core, await self.listed_members()
-        member_of = None
-        if self.membership is not None:
-            member_of = await self._with_details(self.membership.describe())
         return TeamOverview(
-            member_of=member_of,
+            member_of=await self._member_of(),
             members=members,
             savings=savings_of(core.traffic.this_month(time.time()), members),
             rules=RuleSummary.of(self._guard.policy, core.index.routes().patterns()),
@@ -240,14 +233,5 @@ class TeamService(Service, Explainer):
             return replace(refusal, message=message)
         return refusal
 
-    def _server(self, _: View) -> Endpoint:
-        return self._team_server.answer
-
-    @cached_property
-    def _team_server(self) -> TeamServer:
-        return TeamServer(self._core, self._guard, self.members, self._key)
-
-
-def _machine(settings: Settings) -> str:
-    """Return by what a member is known to its team. Several homes may be on one machine."""
-    return f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
+    def _endpoint(self, _: View) -> Endpoint:
+        return self._server.answer

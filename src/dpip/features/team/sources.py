@@ -42,9 +42,13 @@ log = logging.getLogger(__name__)
 
 
 class TeamIndex(FilesByUrl):
-    """The PageFetcher and FileFetcher of the team's names; also has copies of public pages."""
+    """The PageFetcher and FileFetcher of the team's names, and a BlobSource for public files.
 
-    def __init__(self, client: TeamClient) -> None:
+    It also has copies of public pages. `is_private` says which projects have another source.
+    """
+
+    def __init__(self, client: TeamClient, is_private: Callable[[str], bool]) -> None:
+        self._is_private = is_private
         self.client = client
         self.url = client.invitation.index_url
 
@@ -92,17 +96,9 @@ class TeamIndex(FilesByUrl):
         del url
         return self.client.files()
 
-
-class TeamSource:
-    """The BlobSource for public files. `is_private` says which projects have another source."""
-
-    def __init__(self, index: TeamIndex, is_private: Callable[[str], bool]) -> None:
-        self._index = index
-        self._is_private = is_private
-
     def open(self, request: FileRequest) -> BlobReader | None:
         """Return a reader for a public file whose hash is known, if the node is connected."""
-        record, client = request.record, self._index.client
+        record, client = request.record, self.client
         if not (request.shareable and record.is_verifiable and client.is_connected):
             return None
         if self._is_private(record.project):

@@ -50,19 +50,18 @@ class Teams:
         self, key: str, serial: int, routes: Mapping[str, str], rules: bytes, now: float
     ) -> bool:
         """Store a team's rules, and let them hold. Returns False if newer ones are stored."""
-        return self._state.even_if_full(lambda: self._keep(key, serial, routes, rules, now))
 
-    def _keep(
-        self, key: str, serial: int, routes: Mapping[str, str], rules: bytes, now: float
-    ) -> bool:
-        with self._state.transaction() as database:
-            newer = "SELECT 1 FROM teams WHERE key=? AND serial>?"
-            if database.execute(newer, (key, serial)).fetchall():
-                return False
-            database.execute("UPDATE teams SET is_joined=0")
-            row = (key, serial, now, json.dumps(routes), rules)
-            database.execute("REPLACE INTO teams VALUES (?,1,?,?,?,?)", row)
-        return True
+        def write() -> bool:
+            with self._state.transaction() as database:
+                newer = "SELECT 1 FROM teams WHERE key=? AND serial>?"
+                if database.execute(newer, (key, serial)).fetchall():
+                    return False
+                database.execute("UPDATE teams SET is_joined=0")
+                row = (key, serial, now, json.dumps(routes), rules)
+                database.execute("REPLACE INTO teams VALUES (?,1,?,?,?,?)", row)
+            return True
+
+        return self._state.even_if_full(write)
 
     def confirm(self, now: float) -> None:
         """Store that the rules that hold are current."""
