@@ -11,7 +11,7 @@ from dpip.base.config_lines import add, restore
 from dpip.base.invitation import Invitation
 from dpip.client.setup import ConfigChange
 from dpip.client.team_login import login_url, with_logins
-from dpip.features.team.projects import TeamProject
+from dpip.features.team.projects import problems_in
 from dpip.simple.routing import TEAM, Routes
 
 INVITATION = Invitation("http://team.example", "0" * 64, "dpip-" + "x" * 43)
@@ -65,5 +65,5 @@ def test_doctor_finds_why_a_project_lacks_the_teams_packages(
     (tmp_path / "uv.lock").write_text(lock)
     login = f'index = [{{url = "{login_url(INVITATION)}", explicit = true}}]' if has_login else ""
     routes = Routes.from_patterns({"acme-*": TEAM})
-    found = TeamProject(tmp_path, settings_of_uv(tmp_path, login), INVITATION, routes).problems()
+    found = problems_in(tmp_path, settings_of_uv(tmp_path, login), INVITATION, routes)
     assert [problem in each for each in found] == ([True] if problem else [])
