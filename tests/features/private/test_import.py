@@ -27,7 +27,6 @@ from dpip.compose import CompleteNode
 from dpip.features.private import importing as private_import
 from dpip.features.private.import_source import open_source
 from dpip.features.private.importing import (
-    ImportTarget,
     PackageImporter,
     ProjectResult,
     choose_projects,
@@ -48,8 +47,8 @@ def old_index(office: Office) -> FixtureIndex:
 
 
 async def run_import(node: CompleteNode, place: str, *patterns: str) -> dict[str, ProjectResult]:
-    loop, private = asyncio.get_running_loop(), PrivatePackages(node.stored.state)
-    async with open_source(place, node.settings) as source:
+    loop = asyncio.get_running_loop()
+    async with open_source(place, node.settings._replace(max_file_size=2**20)) as source:
 
         def accept(name: str, files: list[ImportedFile]) -> list[str]:
             accepting = node.features.private.uploads.accept_project(
@@ -57,11 +56,10 @@ async def run_import(node: CompleteNode, place: str, *patterns: str) -> dict[str
             )
             return asyncio.run_coroutine_threadsafe(accepting, loop).result()
 
-        scratch, extends = node.stored.contents.files.scratch, node.index.routes().extends
-        target = ImportTarget(private, scratch, 2**20, accept, extends)
-        results = await PackageImporter(source, target, lambda *_: None).run(
-            await choose_projects(source, patterns)
-        )
+        names = await choose_projects(source, patterns)
+        extended = set(filter(node.index.routes().extends, names))
+        importer = PackageImporter(source, node.stored, accept, lambda *_: None)
+        results = await importer.run(names, extended)
     return {result.name: result for result in results}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING
@@ -14,6 +15,7 @@ from dpip.base.errors import UsageError
 from dpip.base.http.async_transport import AsyncTransport
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import index_root
+from dpip.base.system.files import create, sync
 from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.model import File, is_valid_name
 from dpip.simple.names import normalize
@@ -27,6 +29,7 @@ from dpip.simple.repository import (
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Sequence
+    from pathlib import Path
 
     from dpip.settings import Settings
 
@@ -49,7 +52,7 @@ async def open_source(place: str, settings: Settings) -> AsyncIterator[ImportSou
         raise UsageError(f"{shown} is not the http or https URL of an index", hint=hint)
     transport = AsyncTransport(place, connection_settings(), timeout=settings.upstream_timeout)
     async with contextlib.aclosing(transport):
-        yield ImportSource(root, transport, settings.page_size_limit)
+        yield ImportSource(root, transport, settings)
 
 
 class _DevpiIndex(msgspec.Struct):
@@ -68,12 +71,13 @@ class ImportSource:
     Methods raise the errors of `IndexClient`.
     """
 
-    def __init__(self, root: str, transport: AsyncTransport, max_page_size: int) -> None:
+    def __init__(self, root: str, transport: AsyncTransport, settings: Settings) -> None:
         self.name = root
         self._transport = transport
+        self._max_file_size = settings.max_file_size
         self._mirrors: list[str] = []
         self._client = IndexClient(
-            root, transport=transport, max_page_size=max_page_size, own_pages_only=True
+            root, transport=transport, max_page_size=settings.page_size_limit, own_pages_only=True
         )
 
     async def names(self) -> AsyncIterator[str]:
@@ -91,22 +95,28 @@ class ImportSource:
         with self._explaining_errors():
             return (await self._client.project(project)).files
 
-    @contextlib.asynccontextmanager
-    async def open(self, file: File) -> AsyncIterator[tuple[AsyncIterator[bytes], float]]:
-        """Download a file: yield its bytes, and the time of its last change; 0 if that is unknown.
+    async def download(self, file: File, path: Path) -> float:
+        """Copy a file durably; return the time of its last change, or 0 if that is unknown.
 
         devpi and pypiserver say when a file was uploaded only in its headers.
         """
         try:
             async with self._client.open_file(file.url) as stream:
-                changed, modified = stream.validators.last_modified or "", 0.0
-                with contextlib.suppress(ValueError, OverflowError):
-                    modified = parsedate_to_datetime(changed).timestamp()
-                yield stream.chunks, modified
+                with create(path, 0o600) as target:
+                    async for chunk in stream.chunks:
+                        if target.tell() + len(chunk) > self._max_file_size:
+                            hint = "raise the setting max_file_size"
+                            raise UpstreamInvalid(f"{file.filename} is too large", hint=hint)
+                        target.write(chunk)
+                    target.flush()
+                    await asyncio.to_thread(sync, target.fileno())
         except UpstreamUnavailable as error:
             if not isinstance(error, AccessDenied):
                 error.hint = _TRY_AGAIN
             raise
+        with contextlib.suppress(ValueError, OverflowError):
+            return parsedate_to_datetime(stream.validators.last_modified or "").timestamp()
+        return 0.0
 
     def is_mirrored(self, file: File) -> bool:
         """Return whether a file is in one of the mirrors of devpi that `names` has come across."""

@@ -20,9 +20,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, NotRunning, UsageError
-from dpip.base.system.files import create, remove, sync
+from dpip.base.system.files import remove
 from dpip.features.private.import_source import CHECK_URL
-from dpip.features.private.packages import ImportedFile, format_time
+from dpip.features.private.packages import ImportedFile, PrivatePackages, format_time
 from dpip.home import disk_errors
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.repository import AccessDenied, UpstreamInvalid, UpstreamUnavailable
@@ -30,11 +30,11 @@ from dpip.simple.routing import PRIVATE, Routes, normalize_route
 from dpip.store.soundness import is_sound
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
     from dpip.features.private.import_source import ImportSource
-    from dpip.features.private.packages import PrivatePackages
     from dpip.simple.model import File
+    from dpip.store.databases import Databases
 
 AT_ONCE = 8
 """Number of pages or files that are read at the same time."""
@@ -63,21 +63,6 @@ class ProjectResult:
     at_upstream: list[str] = field(default_factory=list)
     """Files of an extended project that are left out, because upstream has them."""
     problems: list[str] = field(default_factory=list)
-
-
-@dataclass(frozen=True, slots=True)
-class ImportTarget:
-    """The home that receives the packages. `accept` lets its node make the change.
-
-    `accept` returns the names of the files that it has left out, because upstream has them.
-    `extends` says whether the files of a project will stand beside upstream's.
-    """
-
-    private: PrivatePackages
-    scratch: Path
-    max_file_size: int
-    accept: Callable[[str, list[ImportedFile]], list[str]]
-    extends: Callable[[str], bool]
 
 
 async def choose_projects(source: ImportSource, patterns: Sequence[str]) -> list[str]:
@@ -114,24 +99,36 @@ def _has_no_packages(source: ImportSource) -> UsageError:
 
 
 class PackageImporter:
-    """Imports projects. `progress` gets the number of files to import, and of those done."""
+    """Imports projects. `progress` gets the number of files to import, and of those done.
+
+    `accept` lets the home's node make the change. It returns the names of the files that it has
+    left out, because upstream has them.
+    """
 
     def __init__(
-        self, source: ImportSource, target: ImportTarget, progress: Callable[[int, int], None]
+        self,
+        source: ImportSource,
+        databases: Databases,
+        accept: Callable[[str, list[ImportedFile]], list[str]],
+        progress: Callable[[int, int], None],
     ) -> None:
         self._source = source
-        self._target = target
+        self._databases = databases
+        self._accept = accept
         self._progress = progress
         self._slots = asyncio.Semaphore(AT_ONCE)
         self._total = self._done = 0
 
-    async def run(self, names: Iterable[str], *, dry_run: bool = False) -> list[ProjectResult]:
+    async def run(
+        self, names: Iterable[str], extended: Collection[str], *, dry_run: bool = False
+    ) -> list[ProjectResult]:
         """Import projects. The problem of one does not stop the others.
 
+        The files of those that are `extended` will stand beside upstream's.
         Raises DiskFull, HomeNotWritable, NotRunning, and UsageError if none has a package.
         """
         results = [ProjectResult(name) for name in names]
-        plans = await asyncio.gather(*map(self._plan, results))
+        plans = await asyncio.gather(*(self._plan(result, extended) for result in results))
         self._total = sum(map(len, plans))
         if results and not (self._total or any(one.present or one.problems for one in results)):
             raise _has_no_packages(self._source)
@@ -143,18 +140,18 @@ class PackageImporter:
                     await self._import(result, new, copies)
         return results
 
-    async def _plan(self, result: ProjectResult) -> list[File]:
+    async def _plan(self, result: ProjectResult, extended: Collection[str]) -> list[File]:
         """Return the files of a project that are new."""
         listed: dict[str, File] = {}
         async with self._slots:
             with _noting_problem(result):
                 listed = {file.filename: file for file in await self._source.files(result.name)}
-        if self._target.extends(result.name):
+        if result.name in extended:
             # Beside a patch, devpi lists all of upstream's releases, which may be gigabytes.
             listed = {
                 name: one for name, one in listed.items() if not self._source.is_mirrored(one)
             }
-        ours = self._target.private.released(result.name)
+        ours = PrivatePackages(self._databases.state).released(result.name)
         spellings = {release_key(name): ours[name] for name in ours.keys() - listed.keys()}
         new = []
         for name, file in listed.items():
@@ -173,15 +170,11 @@ class PackageImporter:
         self, result: ProjectResult, files: list[File], copies: contextlib.ExitStack
     ) -> None:
         # No download may still be running when the copies are deleted.
-        collecting = (self._collect(file, copies) for file in files)
-        found = await asyncio.gather(*collecting, return_exceptions=True)
-        collected = []
-        for each in found:
-            if isinstance(each, BaseException):
-                raise each
-            collected.append(each)
+        tasks = [asyncio.create_task(self._collect(file, copies)) for file in files]
+        await asyncio.gather(*tasks, return_exceptions=True)
+        collected = [task.result() for task in tasks]
         sizes = {each.filename: Path(each.path).stat().st_size for each in collected}
-        result.at_upstream = await asyncio.to_thread(self._target.accept, result.name, collected)
+        result.at_upstream = await asyncio.to_thread(self._accept, result.name, collected)
         result.imported = [name for name in sizes if name not in result.at_upstream]
         result.bytes = sum(sizes[name] for name in result.imported)
         result.undated = sum(each.uploaded is None for each in collected)
@@ -189,7 +182,7 @@ class PackageImporter:
 
     async def _collect(self, file: File, copies: contextlib.ExitStack) -> ImportedFile:
         """Return a verified copy of a file in the scratch folder. `copies` will delete it."""
-        scratch = self._target.scratch
+        scratch = self._databases.home.partial_downloads.absolute()
         # After a crash, the node deletes it like any other partial download.
         path = scratch / f"import-{secrets.token_hex(16)}.part"
         # The node moves away the files that it does not have.
@@ -198,7 +191,7 @@ class PackageImporter:
             try:
                 with disk_errors(scratch):
                     scratch.mkdir(parents=True, exist_ok=True)
-                    modified = await self._download(file, path)
+                    modified = await self._source.download(file, path)
                     sha256 = await asyncio.to_thread(_verify, path, file)
             finally:
                 self._done += 1
@@ -207,19 +200,6 @@ class PackageImporter:
         return ImportedFile(
             str(path), file.filename, sha256, uploaded, file.yanked, file.requires_python
         )
-
-    async def _download(self, file: File, path: Path) -> float:
-        """Copy a file durably; return when it was last changed, or 0."""
-        async with self._source.open(file) as (chunks, modified):
-            with create(path, 0o600) as target:
-                async for chunk in chunks:
-                    if target.tell() + len(chunk) > self._target.max_file_size:
-                        hint = "raise the setting max_file_size"
-                        raise UpstreamInvalid(f"{file.filename} is too large", hint=hint)
-                    target.write(chunk)
-                target.flush()
-                await asyncio.to_thread(sync, target.fileno())
-        return modified
 
 
 @contextlib.contextmanager

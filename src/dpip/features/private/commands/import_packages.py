@@ -17,13 +17,7 @@ from dpip.client import changes, control
 from dpip.client.ipc.admin import Admin
 from dpip.features.private.changes import extend_project
 from dpip.features.private.import_source import open_source
-from dpip.features.private.importing import (
-    ImportTarget,
-    PackageImporter,
-    ProjectResult,
-    choose_projects,
-)
-from dpip.features.private.packages import PrivatePackages
+from dpip.features.private.importing import PackageImporter, ProjectResult, choose_projects
 from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
@@ -85,18 +79,12 @@ async def _import(
             )
             return list(report["left_out"])
 
-        routes = databases.routes()
-
-        def extends(name: str) -> bool:
-            return routes.extends(name) or (name in public and args.if_public == "extend")
-
-        scratch = databases.home.partial_downloads.absolute()
-        target = ImportTarget(
-            PrivatePackages(databases.state), scratch, config.max_file_size, accept, extends
-        )
+        extended = set(filter(databases.routes().extends, names))
+        if args.if_public == "extend":
+            extended.update(public)
         with Progress("importing files") as progress:
-            results = await PackageImporter(source, target, progress.show).run(
-                [name for name in names if name not in skipped], dry_run=args.dry_run
+            results = await PackageImporter(source, databases, accept, progress.show).run(
+                [name for name in names if name not in skipped], extended, dry_run=args.dry_run
             )
     # A problem, and not a warning: the name now comes from upstream, where it may be a stranger's.
     problem = "skipped, because upstream has a project of this name; {}; then import again"
