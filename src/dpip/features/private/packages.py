@@ -117,6 +117,18 @@ def _page_of(database: sqlite3.Connection, project: str) -> str:
     return uploads_of(project) if is_extended else project
 
 
+def _insert(
+    database: sqlite3.Connection, upload: Upload, filename: str, at: str, yanked: str | None = None
+) -> None:
+    made = upload.distribution
+    row = (
+        filename, _page_of(database, made.name), made.version, upload.sha256, upload.size,
+        made.requires_python, made.metadata, made.is_wheel, at, upload.owner, yanked,
+        upload.attestations,
+    )  # fmt: skip
+    database.execute("REPLACE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?,?,0)", row)
+
+
 def _earlier_upload(
     rows: Iterable[tuple[str, str, bool]], filename: str, sha256: str
 ) -> tuple[str, bool] | None:
@@ -193,22 +205,14 @@ class PrivatePackages:
         Raises FileExists if the name was ever used for other content, in any spelling. That
         includes deleted files: lock files may refer to them.
         """
-        made = upload.distribution
-        filename = made.filename
+        name, filename = upload.distribution.name, upload.distribution.filename
         with self._state.transaction() as database:
-            rows = database.execute(_RELEASED, _pages(made.name)).fetchall()
+            rows = database.execute(_RELEASED, _pages(name)).fetchall()
             if earlier := _earlier_upload(rows, filename, upload.sha256):
                 filename, deleted = earlier
                 if not deleted:
                     return False
-            database.execute(
-                "REPLACE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,NULL,?,0)",
-                (
-                    filename, _page_of(database, made.name), made.version, upload.sha256,
-                    upload.size, made.requires_python, made.metadata, made.is_wheel, now,
-                    upload.owner, upload.attestations,
-                ),
-            )  # fmt: skip
+            _insert(database, upload, filename, now)
             _log(database, LogEntry(filename, now, "upload", upload.owner, warning))
         return True
 
@@ -222,24 +226,16 @@ class PrivatePackages:
         """
         with self._state.transaction() as database:
             for file, upload in files:
-                made = upload.distribution
-                page = _page_of(database, made.name)
+                name = upload.distribution.name
                 query = "SELECT sha256 FROM uploads WHERE filename=?"
                 if earlier := database.execute(query, (file.filename,)).fetchone():
                     if earlier[0] != file.sha256:
                         raise FileExists(f"{file.filename} already exists, with different content")
                     continue
-                database.execute(
-                    "INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?,NULL,0)",
-                    (
-                        file.filename, page, made.version, file.sha256, upload.size,
-                        made.requires_python, made.metadata, made.is_wheel, file.uploaded or now,
-                        upload.owner, file.yanked,
-                    ),
-                )  # fmt: skip
+                _insert(database, upload, file.filename, file.uploaded or now, file.yanked)
                 _log(database, LogEntry(file.filename, now, "import", upload.owner, source))
-                if page == made.name:
-                    database.execute("DELETE FROM routes WHERE pattern=?", (made.name,))
+                if _page_of(database, name) == name:
+                    database.execute("DELETE FROM routes WHERE pattern=?", (name,))
 
     # Names
 
@@ -285,10 +281,6 @@ class PrivatePackages:
     def check_file(self, project: str, filename: str, sha256: str) -> None:
         """Raise FileExists if `add_file` would."""
         _earlier_upload(self._state.read(_RELEASED, *_pages(project)), filename, sha256)
-
-    def routes(self) -> dict[str, str]:
-        """Return the routes that the owner has set, which may forbid an upload."""
-        return self._state.routes()
 
     def has_project(self, project: str) -> bool:
         """Return whether files were ever uploaded for a normalized project name."""

@@ -54,11 +54,11 @@ class PrivateService(Service):
             **operation(changes.add_token),
             **operation(changes.remove_token),
             # These return the name of the page that they have changed.
-            **operation(changes.add_upload, then=self._refresh),
-            **operation(changes.yank_upload, then=self._refresh),
-            **operation(changes.delete_upload, then=self._refresh),
-            **operation(changes.extend_project, then=self._refresh),
-            **operation(changes.give_back_project, then=self._refresh),
+            **operation(changes.add_upload, then=self.uploads.refresh),
+            **operation(changes.yank_upload, then=self.uploads.refresh),
+            **operation(changes.delete_upload, then=self.uploads.refresh),
+            **operation(changes.extend_project, then=self.uploads.refresh),
+            **operation(changes.give_back_project, then=self.uploads.refresh),
         }
 
     def is_token(self, secret: str) -> bool:
@@ -72,7 +72,7 @@ class PrivateService(Service):
     async def reload(self) -> None:
         """Update the pages of all uploaded projects."""
         for name in await asyncio.to_thread(self.packages.projects):
-            await self._refresh(name)
+            await self.uploads.refresh(name)
 
     async def public_names(self, names: list[str]) -> AsyncIterator[Any]:
         """Yield once: those names that upstream lists, or None if its list cannot be had."""
@@ -94,12 +94,6 @@ class PrivateService(Service):
 
         # If the command is interrupted, what was listed must still be applied.
         yield {"left_out": await asyncio.shield(accept())}
-
-    async def _refresh(self, name: str) -> None:
-        # The team's page may have taken the place of an uploaded project.
-        is_own = self._core.index.routes().source_of(name) == PRIVATE
-        if is_own and await asyncio.to_thread(self.packages.has_project, name):
-            await self._core.pages.of_source(PRIVATE).refresh(name)
 
     def _upload_server(self, _: View) -> Endpoint:
         self._core.stored.home.require_keeper("an upload")

@@ -44,6 +44,7 @@ class PrivateUploads:
 
     def __init__(self, core: NodeCore, private: PrivatePackages) -> None:
         self._private = private
+        self._state = core.stored.state
         self._contents = core.stored.contents
         self._archives = core.stored.contents.files
         self._catalog = core.stored.catalog
@@ -110,8 +111,13 @@ class PrivateUploads:
 
     async def _apply(self, name: str) -> None:
         self._routes.reload()
-        page = uploads_of(name) if self._routes().extends(name) else name
-        if await asyncio.to_thread(self._private.has_project, page):
+        await self.refresh(uploads_of(name) if self._routes().extends(name) else name)
+
+    async def refresh(self, page: str) -> None:
+        """Update a page of uploads, if there is one of this name."""
+        # The team's page may have taken the place of an uploaded project.
+        is_own = self._routes().source_of(page) == PRIVATE
+        if is_own and await asyncio.to_thread(self._private.has_project, page):
             await self._pages.of_source(PRIVATE).refresh(page)
 
     async def _of_upstream(self, name: str) -> set[Hashable]:
@@ -166,7 +172,7 @@ class PrivateUploads:
 
     def _check_route(self, name: str) -> None:
         """Raise UploadForbidden if the owner has routed a project to another source."""
-        routes = Routes.from_patterns(self._private.routes())
+        routes = Routes.from_patterns(self._state.routes())
         source, is_ours = routes.source_of(name), self._private.has_project(name)
         if source == PRIVATE:
             return
@@ -201,13 +207,12 @@ class PrivateUploads:
         """Store and list an upload; return whether it is new. A refused archive is deleted."""
         is_new_archive = self._store(upload, now.timestamp())
         try:
-            new = self._private.add_file(upload, format_time(now), warning)
+            return self._private.add_file(upload, format_time(now), warning)
         except FileExists:
             if is_new_archive and not self._private.has_file(upload.sha256):
                 self._catalog.drop_archive(upload.sha256).result()
                 self._archives.delete(upload.sha256)
             raise
-        return new
 
     def _store(self, upload: Upload, now: float) -> bool:
         """Store the archive; return whether it is new."""

@@ -129,14 +129,9 @@ def run(args: argparse.Namespace) -> int:
         return import_packages.run(settings.load(), args)
     home, user = settings.load().home, changes.user_name()
     action = f"token {args.token_action}" if args.action == "token" else args.action
-    if action in {"list", "token list"}:
+    if show := {"list": _list, "token list": _list_tokens, "log": _log}.get(action):
         with Databases(home) as databases:
-            (_list if action == "list" else _list_tokens)(
-                PrivatePackages(databases.state), as_json=args.json
-            )
-    elif action == "log":
-        with Databases(home) as databases:
-            _log(PrivatePackages(databases.state), args.project, as_json=args.json)
+            show(PrivatePackages(databases.state), args)
     elif action == "token add":
         _add_token(home, args)
     elif action == "token remove":
@@ -197,7 +192,7 @@ def _add_token(home: Path, args: argparse.Namespace) -> None:
         sys.stderr.write(f"token {token['id']}: {usage}\n")
 
 
-def _list_tokens(private: PrivatePackages, *, as_json: bool) -> None:
+def _list_tokens(private: PrivatePackages, args: argparse.Namespace) -> None:
     tokens = private.tokens()
     lines = [
         f"{token.id}  {token.name}  {_scope(token.projects)}"
@@ -208,12 +203,12 @@ def _list_tokens(private: PrivatePackages, *, as_json: bool) -> None:
         (token.id, token.name, _scope(token.projects), token.expires or "never") for token in tokens
     ]
     table = Table(("ID", "name", "may upload", "expires"), rows)
-    print_result(list(map(asdict, tokens)), *lines, as_json=as_json, table=table)
+    print_result(list(map(asdict, tokens)), *lines, as_json=args.json, table=table)
     if not tokens:
         print_summary("No tokens")
 
 
-def _list(private: PrivatePackages, *, as_json: bool) -> None:
+def _list(private: PrivatePackages, args: argparse.Namespace) -> None:
     uploaders = private.uploaders()
     rows: list[dict[str, Any]] = [
         {"project": project_of(name), "filename": file.filename, "size": file.size,
@@ -239,13 +234,13 @@ def _list(private: PrivatePackages, *, as_json: bool) -> None:
         for row in rows
     ]
     table = Table(("file", "size", "uploaded", "by"), cells)
-    print_result(rows, *lines, as_json=as_json, table=table)
+    print_result(rows, *lines, as_json=args.json, table=table)
     if not rows:
         print_summary("No private packages")
 
 
-def _log(private: PrivatePackages, project: str | None, *, as_json: bool) -> None:
-    entries = private.log(project and normalize(project))
+def _log(private: PrivatePackages, args: argparse.Namespace) -> None:
+    entries = private.log(args.project and normalize(args.project))
     lines = [
         printable(f"{each.at[:19]}Z  {each.action}  {each.filename}  by {each.user or 'unknown'}")
         + (f": {printable(each.reason)}" if each.reason else "")
@@ -261,7 +256,7 @@ def _log(private: PrivatePackages, project: str | None, *, as_json: bool) -> Non
         for each in entries
     ]
     table = Table(("time (UTC)", "action", "file", "by"), cells)
-    print_result(list(map(asdict, entries)), *lines, as_json=as_json, table=table)
+    print_result(list(map(asdict, entries)), *lines, as_json=args.json, table=table)
     if not entries:
         print_summary("Nothing was uploaded")
 
