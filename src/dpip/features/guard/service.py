@@ -188,10 +188,8 @@ class GuardService(Service, Explainer):
         """Bring the history and the alarms up to date."""
         async with self._reviewing:
             await self._core.pages.writes.finish_all()
-            activity = self.guard.activity
-            if activity.requests or activity.downloads or self.watch.is_behind:
-                self.guard.activity = ClientActivity()
-                self._downloaded |= await asyncio.to_thread(self.watch.review, activity)
+            activity, self.guard.activity = self.guard.activity, ClientActivity()
+            self._downloaded |= await asyncio.to_thread(self.watch.review, activity)
 
     async def holdings(self, subject: Subject) -> list[Holding]:
         """Return the copies that this node knows of."""

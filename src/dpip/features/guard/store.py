@@ -80,7 +80,7 @@ class RulingLog:
 
 
 class GuardHistory:
-    """How often pages were requested, which clients downloaded a file, and the alarms.
+    """Which pages were requested, which clients downloaded a file, and the alarms.
 
     Thread-safe. The file is created by the first write.
     """
@@ -96,14 +96,11 @@ class GuardHistory:
             if self._connection is not None:
                 self._connection.close()
 
-    def add(self, requests: Mapping[str, int], downloads: Mapping[tuple[str, str], float]) -> None:
-        """Add requests by project, and the times of downloads by (file key, client)."""
+    def add(self, requests: Iterable[str], downloads: Mapping[tuple[str, str], float]) -> None:
+        """Add the names of requested projects, and the times of downloads by (file key, client)."""
         with self._transaction() as connection:
-            connection.executemany(
-                "INSERT INTO requests VALUES (?,?)"
-                " ON CONFLICT (name) DO UPDATE SET count=count+excluded.count",
-                requests.items(),
-            )
+            # Nothing reads the column `count`.
+            connection.executemany("INSERT OR IGNORE INTO requests VALUES (?,0)", zip(requests))
             rows = [(*pair, since) for pair, since in downloads.items()]
             connection.executemany("INSERT OR IGNORE INTO downloads VALUES (?,?,?)", rows)
             connection.execute(

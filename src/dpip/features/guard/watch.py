@@ -72,17 +72,6 @@ class Watch:
         """When other downloads than upstream's began, by key. The catalog has them at their end."""
         self.history = GuardHistory(settings.home)
 
-    @property
-    def is_behind(self) -> bool:
-        """Whether the catalog, or what is known of malware, has changed since the last review."""
-        catalog = self._guard.catalog
-        if self._arriving or quarantined_elsewhere(catalog) != self._quarantined:
-            return True
-        return (
-            catalog.last_change() != self._change
-            or self._feeds != self._guard.policy.malware_version
-        )
-
     def review(self, activity: ClientActivity) -> set[str]:
         """Save the activity and update the alarms; return the projects of downloaded files.
 
@@ -95,24 +84,26 @@ class Watch:
                 used.update(project_of(page) for page, _ in listings)
             else:
                 self._arriving[key] = since
-        requests = dict.fromkeys(used | self._arrived(), 0) | dict(activity.requests)
+        requests = {*used, *self._arrived(), *activity.requests}
         if requests or activity.downloads:
             self.history.add(requests, activity.downloads)
-        due = requests.keys() - self._reviewed
+        due = requests - self._reviewed
         while changed := catalog.changed_since(self._change):
             due |= self.history.requested_among(name for _, name in changed)
             self._change = changed[-1][0]
         if (feeds := self._guard.policy.malware_version) != self._feeds:
             due |= self._with_malware()
             self._feeds = feeds
-        quarantined = quarantined_elsewhere(catalog)
-        due |= self.history.requested_among(quarantined ^ self._quarantined)
-        self._quarantined = quarantined
+        if (quarantined := quarantined_elsewhere(catalog)) != self._quarantined:
+            due |= self.history.requested_among(quarantined ^ self._quarantined)
+            self._quarantined = quarantined
         for name in due:
             found = [*self._malware_served(name), *self._guard.alarms(name)]
             for alarm in self.history.set_alarms(name, found, time.time()):
                 log.warning("alarm: %s", alarm.message)
-        self._reviewed = due if len(self._reviewed) > MAX_REVIEWED else self._reviewed | due
+        if len(self._reviewed) > MAX_REVIEWED:
+            self._reviewed.clear()
+        self._reviewed |= due
         return used
 
     def _arrived(self) -> set[str]:
