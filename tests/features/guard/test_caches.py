@@ -241,7 +241,7 @@ def test_a_kept_environment_is_found_however_uv_is_started(
     monkeypatch.chdir(tmp_path)
     Path("my job.py").write_text("#!/usr/bin/env -S uv run --script\n")
     kept = kept_environment(tmp_path, "my-job-0123", {}).parent
-    found = reused_environments(words, {}, [UvCache.read(KnownCache(tmp_path, ""))])
+    found = reused_environments(words, {}, [UvCache(KnownCache(tmp_path, ""))])
     assert found == ({kept} if is_reused else set())
 
 
@@ -282,7 +282,7 @@ def test_an_archive_whose_name_says_no_project_is_found_by_its_hash(tmp_path: Pa
     (folder / "built").mkdir(parents=True)
     (folder / "built/tool-1.0-py3-none-any.whl").touch()
     (folder / "revision.http").write_text(f"{sha256} https://host.example/v1.0.tar.gz ")
-    [copy] = UvCache.read(KnownCache(tmp_path, "")).downloads(lambda _: False, [sha256])
+    [copy] = UvCache(KnownCache(tmp_path, "")).downloads(lambda _: False, [sha256])
     assert (copy.project, copy.version, copy.hashes) == ("tool", "1.0", [sha256])
 
 
@@ -341,9 +341,9 @@ def test_only_the_parts_of_a_cache_are_searched(tmp_path: Path) -> None:
         (tmp_path / folder / "demo-2.0.dist-info").mkdir(parents=True)
     for link in ("linked-v1", "archive-v0/linked"):
         (tmp_path / link).symlink_to(tmp_path / "work")
-    assert UvCache.read(KnownCache(tmp_path, "")).entries == []
+    assert UvCache(KnownCache(tmp_path, "")).entries == []
     (tmp_path / "CACHEDIR.TAG").write_text("Signature: 8a477f597d28d172789f06886806bc55")
-    [entry] = UvCache.read(KnownCache(tmp_path, "")).entries
+    [entry] = UvCache(KnownCache(tmp_path, "")).entries
     assert entry.place == tmp_path / "archive-v0/abc"
 
 

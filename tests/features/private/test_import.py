@@ -7,6 +7,7 @@ import base64
 import contextlib
 import json
 import socket
+from contextlib import aclosing
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -25,7 +26,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 from dpip.base.errors import UsageError
 from dpip.compose import CompleteNode
 from dpip.features.private import importing as private_import
-from dpip.features.private.import_source import open_source
+from dpip.features.private.import_source import ImportSource
 from dpip.features.private.importing import (
     PackageImporter,
     ProjectResult,
@@ -48,7 +49,8 @@ def old_index(office: Office) -> FixtureIndex:
 
 async def run_import(node: CompleteNode, place: str, *patterns: str) -> dict[str, ProjectResult]:
     loop = asyncio.get_running_loop()
-    async with open_source(place, node.settings._replace(max_file_size=2**20)) as source:
+    settings = node.settings._replace(max_file_size=2**20)
+    async with aclosing(ImportSource(place, settings)) as source:
 
         def accept(name: str, files: list[ImportedFile]) -> list[str]:
             accepting = node.features.private.uploads.accept_project(
@@ -201,7 +203,7 @@ async def test_a_login_page_does_not_become_a_release(office: Office) -> None:
 async def test_projects_are_chosen_by_name_or_prefix(office: Office) -> None:
     old = old_index(office)
     old.add("acmeology", wheel("acmeology", "1.0"))
-    async with open_source(old.url, office.server.settings) as source:
+    async with aclosing(ImportSource(old.url, office.server.settings)) as source:
         assert await choose_projects(source, ["Acme_*"]) == ["acme-tool"]
         with pytest.raises(UsageError, match="has no project 'acme-tol'"):
             await choose_projects(source, ["acme-tol"])

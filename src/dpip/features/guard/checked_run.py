@@ -35,7 +35,7 @@ class CheckedRun:
     def __init__(self, command: Sequence[str], caches: Sequence[KnownCache], admin: Admin) -> None:
         self._command = command
         self._caches = caches
-        found = list(map(UvCache.read, caches))
+        found = list(map(UvCache, caches))
         for cache in found:
             cache.remove(cache.forbidden(NodeJudge(admin)))
         self._before = Installs(command, os.environ, found)
@@ -48,7 +48,7 @@ class CheckedRun:
         What its `environments` had before is searched for forbidden releases too. The user has
         been `warned` of some projects. Returns the command's error if a new copy is blocked.
         """
-        judge, caches = NodeJudge(admin), list(map(UvCache.read, self._caches))
+        judge, caches = NodeJudge(admin), list(map(UvCache, self._caches))
         new = Installs(self._command, os.environ, caches).since(self._before)
         kept = {place for cache in caches for place in cache.environments}
         remember_environments(home, {Path(copy.place) for copy in new} - kept)

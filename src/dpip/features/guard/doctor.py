@@ -60,7 +60,7 @@ def _breaches(settings: Settings) -> Iterator[Breach]:
     environments = remember_environments(home, used_environments((), os.environ))
     here = caches_of_command((), Path.cwd(), os.environ)
     known = {each.folder: each for each in (*known_caches(home), *here)}
-    caches = list(map(UvCache.read, known.values()))
+    caches = list(map(UvCache, known.values()))
     for cache in caches:
         folder = cache.known.folder
         hint = f"`dpip run -- uv cache dir --cache-dir {folder}` removes it"

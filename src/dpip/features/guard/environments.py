@@ -42,19 +42,14 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
         if value and option in {"--target", "-t", "--prefix", "--python", "-p"}:
             path = Path(value)
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
-    names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
-    yield from (folder for folder in _tool_environments(command, environ) if folder.name in names)
+    if command and Path(command[0]).stem in {"uv", "uvx"}:
+        names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
+        yield from (folder for folder in uv_tools(environ).glob("*") if folder.name in names)
     with contextlib.suppress(OSError):
         # The environment is at the root of a project or workspace, which may be further up.
         for start in project_folders(command, Path.cwd(), environ):
             for name in {".venv", environ.get("UV_PROJECT_ENVIRONMENT") or ".venv"}:
                 yield from (folder / name for folder in (start, *start.parents))
-
-
-def _tool_environments(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
-    """Yield the environments of `uv tool install`, if the command is uv."""
-    if command and Path(command[0]).stem in {"uv", "uvx"}:
-        yield from uv_tools(environ).glob("*")
 
 
 def uv_tools(environ: Mapping[str, str]) -> Path:

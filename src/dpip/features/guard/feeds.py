@@ -58,7 +58,10 @@ def update(home: Path, feed: str, transport: Transport, *, force: bool = False) 
     prepare(target.parent)
     try:
         with FileLock(target.with_suffix(".lock")):
-            old = FeedCopy() if force else _usable_copy(target)
+            try:
+                old = FeedCopy() if force else read_copy(target)
+            except NoOsvData:
+                old = FeedCopy()  # a damaged copy is replaced
             if (place := local_place(home, feed)) is not None:
                 validator, content = state(str(place)), _read_file(place)
             else:
@@ -71,14 +74,6 @@ def update(home: Path, feed: str, transport: Transport, *, force: bool = False) 
             return new
     except (OSError, DpipError, *_BAD_ZIP, *_INVALID) as error:
         raise NoOsvData(f"cannot load {without_credentials(feed)}: {error}") from None
-
-
-def _usable_copy(path: Path) -> FeedCopy:
-    """Return the copy of a feed; an empty one if it is damaged, so that it is replaced."""
-    try:
-        return read_copy(path)
-    except NoOsvData:
-        return FeedCopy()
 
 
 def _read_file(path: Path) -> bytes:

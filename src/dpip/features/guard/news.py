@@ -85,13 +85,10 @@ class VerdictNews:
         self._policy = policy
         self._is_private = is_private
         self._published: set[Ruling] = set()
-
-    @property
-    def handler(self) -> KnowledgeHandler:
-        """The handler for verdicts from peers."""
-        return KnowledgeHandler(
+        self.handler = KnowledgeHandler(
             self.receive, HandlerType.Bundle, [PypiVerdict], KnowledgeSource.External
         )
+        """The handler for verdicts from peers."""
 
     def receive(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> StopChain | None:
         """Apply a verdict, unless it is forged or outdated."""

@@ -63,6 +63,7 @@ class GuardPolicy:
 
     def __init__(self, settings: Settings, state: State) -> None:
         self._settings = settings
+        self.feed_count = len(settings.osv_feeds)
         self._issuers = {"", *map(key_hash, settings.trusted_nodes)}
         self._reloading = threading.Lock()
         self.log = RulingLog(state)
@@ -93,11 +94,6 @@ class GuardPolicy:
     def has_blocks(self) -> bool:
         """Whether rulings, feeds or a team may block a release."""
         return bool(self._settings.osv_feeds or self._settings.team or self.blocks)
-
-    @property
-    def feed_count(self) -> int:
-        """The number of the home's own OSV feeds."""
-        return len(self._settings.osv_feeds)
 
     @property
     def longest_cooldown(self) -> float:

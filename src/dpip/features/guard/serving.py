@@ -189,10 +189,7 @@ class BlockedContent:
         # A new rule applies at once. But a new page or archive can add blocked content without one,
         # so that is looked for in each period.
         now = self._guard.policy.period()
-        if now == self._checked_at:
-            return
         async with self._scanning:
-            # Another request may have scanned while this one waited for the lock.
             if now != self._checked_at:
                 await asyncio.to_thread(self._scan)
             self._checked_at = now

@@ -23,7 +23,6 @@ import os
 import re
 import shutil
 import subprocess
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
@@ -78,26 +77,20 @@ class Entry(NamedTuple):
     info: Path | None = None
 
 
-@dataclass
 class UvCache:
-    """What a cache had when `read` looked at it."""
+    """What a cache has at this moment. It may be missing, and uv may be changing it."""
 
-    known: KnownCache
-    entries: list[Entry] = field(default_factory=list)
-    environments: set[Path] = field(default_factory=set)
-    notes: list[str] = field(default_factory=list)
-    """Paths. There may be tens of thousands, and a `Path` is slow to make."""
-
-    @classmethod
-    def read(cls, known: KnownCache) -> UvCache:
-        """Walk a cache. It may be missing, and uv may be changing it."""
-        cache = cls(known)
+    def __init__(self, known: KnownCache) -> None:
+        self.known = known
+        self.entries: list[Entry] = []
+        self.environments: set[Path] = set()
+        self.notes: list[str] = []
+        """Paths. There may be tens of thousands, and a `Path` is slow to make."""
         # A project can name any folder as its cache, and have links in it.
         if beginning(known.folder / "CACHEDIR.TAG"):
             for bucket in known.folder.glob(_BUCKETS):
                 if not bucket.is_symlink():
-                    cache._walk(str(bucket), MAX_DEPTH)
-        return cache
+                    self._walk(str(bucket), MAX_DEPTH)
 
     def _walk(self, folder: str, depth: int) -> None:
         try:

@@ -53,7 +53,7 @@ class UvSweeper:
 
 def _sweep(known: KnownCache, judge: Judge) -> None:
     try:
-        cache = UvCache.read(known)
+        cache = UvCache(known)
         forbidden = cache.forbidden(judge)
         cache.remove(forbidden)
     except DpipError as error:

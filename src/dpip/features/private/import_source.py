@@ -42,19 +42,6 @@ CHECK_URL = "use the URL that pip takes as --index-url; it often ends in /simple
 _TRY_AGAIN = "run the import again later"
 
 
-@contextlib.asynccontextmanager
-async def open_source(place: str, settings: Settings) -> AsyncIterator[ImportSource]:
-    """Open the URL of an index. Raises UsageError."""
-    if (root := index_root(place)) is None:
-        # A URL is not repeated, even a broken one: there may be a password in it.
-        shown = "the source" if "@" in place else place
-        hint = "upload the files of a folder with twine or `uv publish`"
-        raise UsageError(f"{shown} is not the http or https URL of an index", hint=hint)
-    transport = AsyncTransport(place, connection_settings(), timeout=settings.upstream_timeout)
-    async with contextlib.aclosing(transport):
-        yield ImportSource(root, transport, settings)
-
-
 class _DevpiIndex(msgspec.Struct):
     type: str
     bases: list[str] = []
@@ -66,12 +53,18 @@ class _DevpiAnswer(msgspec.Struct):
 
 
 class ImportSource:
-    """An index of the Simple API. `name` is its URL without credentials.
+    """The index of the Simple API at a URL. `name` is that URL without credentials.
 
-    Methods raise the errors of `IndexClient`.
+    Close it with `aclose`. Opening raises UsageError, and methods the errors of `IndexClient`.
     """
 
-    def __init__(self, root: str, transport: AsyncTransport, settings: Settings) -> None:
+    def __init__(self, url: str, settings: Settings) -> None:
+        if (root := index_root(url)) is None:
+            # A URL is not repeated, even a broken one: there may be a password in it.
+            shown = "the source" if "@" in url else url
+            hint = "upload the files of a folder with twine or `uv publish`"
+            raise UsageError(f"{shown} is not the http or https URL of an index", hint=hint)
+        transport = AsyncTransport(url, connection_settings(), timeout=settings.upstream_timeout)
         self.name = root
         self._transport = transport
         self._max_file_size = settings.max_file_size
@@ -79,6 +72,10 @@ class ImportSource:
         self._client = IndexClient(
             root, transport=transport, max_page_size=settings.page_size_limit, own_pages_only=True
         )
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        await self._transport.aclose()
 
     async def names(self) -> AsyncIterator[str]:
         """Yield the normalized names of the projects; of devpi, not those that it mirrors."""

@@ -16,7 +16,7 @@ from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.ipc.admin import Admin
 from dpip.features.private.changes import extend_project
-from dpip.features.private.import_source import open_source
+from dpip.features.private.import_source import ImportSource
 from dpip.features.private.importing import PackageImporter, ProjectResult, choose_projects
 from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -55,7 +55,7 @@ async def _import(
     config: Settings, databases: Databases, args: argparse.Namespace
 ) -> list[ProjectResult]:
     home, user = config.home, changes.user_name()
-    async with open_source(args.source, config) as source:
+    async with aclosing(ImportSource(args.source, config)) as source:
         names = await choose_projects(source, args.project)
         if not args.dry_run:
             await asyncio.to_thread(control.ensure_running, config)
