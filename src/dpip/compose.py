@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.features.guard.operations import GuardOperations
 from dpip.features.guard.service import GuardService
 from dpip.features.mirror.layer import MirrorLayer
 from dpip.features.mirror.operations import NodeSync
@@ -76,13 +75,13 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
     private, guard, published = features.private, features.guard, features.published
     peers, team, mirror, web = features.peers, features.team, features.mirror, features.web
     followed = published.followed
-    sync, of_guard = NodeSync(core, followed), GuardOperations(guard, core.changes)
+    sync = NodeSync(core, followed)
     return Extensions(
         page_sources=[private.source, *team.page_sources],
         upstream_layers=[mirror, followed],
-        page_copies=team.page_copies,
+        page_copies=team.copies,
         page_filters=[guard.page_filter],
-        file_sources=[peers.exchange, *team.file_sources],
+        file_sources=[peers.exchange, *team.copies],
         peers=peers.network,
         metadata_peers=peers.exchange.metadata,
         remote_files=[peers.exchange, followed],
@@ -92,8 +91,8 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
         reader_tokens=[private.is_token],
         before_packages=team.before_packages,
         routes=[*private.routes, *published.routes, *peers.routes, *team.routes, *web.routes],
-        questions={**of_guard.questions, **peers.questions, **team.questions, **sync.questions},
-        changes={**private.changes, **of_guard.changes, **peers.changes, **sync.changes},
+        questions={**guard.questions, **peers.questions, **team.questions, **sync.questions},
+        changes={**private.changes, **guard.changes, **peers.changes, **sync.changes},
         live_settings={("followed_indexes",): followed.follow, **peers.live_settings},
         explainers=[guard, followed, mirror, team, peers],
         services=[guard, peers, published, private, team, web],
