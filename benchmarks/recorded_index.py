@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from dpip.base.http.pip_config import pip_indexes
 from dpip.settings import load
-from dpip.simple.client.index_client import IndexClient
+from dpip.simple.client import IndexClient
 from dpip.simple.codecs.json_codec import decode_json_page, encode_json_page
 from dpip.simple.codecs.rendering import compress
 from dpip.simple.repository import ProjectNotFound

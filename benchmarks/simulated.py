@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client import Fetched
 from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.page import Validators
 from dpip.store.catalog import schema

@@ -16,7 +16,7 @@ from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.http.async_transport import is_public
-from dpip.simple.client.index_client import IndexClient
+from dpip.simple.client import IndexClient
 from dpip.simple.repository import ForbiddenAddress
 
 pytestmark = pytest.mark.process

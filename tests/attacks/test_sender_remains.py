@@ -18,7 +18,7 @@ from tests.simple.fixture_index import FixtureIndex
 from dpip.cache.pages.storing import store_page
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client import Fetched
 from dpip.simple.model import File, Project
 from dpip.simple.page import Validators
 from dpip.store.catalog import page_rows

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import structs
 
-from dpip.simple.client.index_client import Fetched, FileStream, Range
+from dpip.simple.client import Fetched, FileStream, Range
 from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.page import Validators
 from dpip.simple.repository import (

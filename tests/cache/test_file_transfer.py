@@ -16,7 +16,7 @@ from tests.cache.test_downloads import DATA, NAME, SHA256, collect, listed, rece
 from tests.waiting import until_async
 
 from dpip.cache.files.sources import BlobReader, FileRequest, Sink
-from dpip.simple.client.index_client import Range
+from dpip.simple.client import Range
 from dpip.simple.repository import ArrivingFile, FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
 Behavior = Callable[[Sink], Awaitable[bool]]

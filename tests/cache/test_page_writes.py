@@ -8,7 +8,7 @@ from functools import partial
 from tests.timeouts import patient
 
 from dpip.cache.pages.writes import LARGE_AT_ONCE, MAX_POSTPONED, SMALL, PageWrites
-from dpip.simple.client.index_client import QUICK
+from dpip.simple.client import QUICK
 
 LARGE = QUICK + 1
 

@@ -19,7 +19,7 @@ from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.scope import MirrorScope
-from dpip.simple.client.index_client import Fetched, received
+from dpip.simple.client import Fetched, received
 from dpip.simple.model import File, Project
 from dpip.simple.page import Freshness, PageRequest, PageResponse, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable

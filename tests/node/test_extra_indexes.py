@@ -23,7 +23,7 @@ from dpip.base.http.urls import index_root
 from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.client.project_indexes import NamedIndex, extra_indexes
 from dpip.home import Home
-from dpip.simple.client.index_client import IndexClient
+from dpip.simple.client import IndexClient
 from dpip.simple.repository import AccessDenied, ProjectNotFound
 
 DPIP = (sys.executable, "-m", "dpip")
@@ -184,7 +184,7 @@ def test_a_403_means_not_found_only_on_indexes_known_for_it(
     extra.switches.status = 403
     with pytest.raises(AccessDenied):
         asyncio.run(fetch())
-    monkeypatch.setattr("dpip.simple.client.index_client.DENIES_UNKNOWN_NAMES", (extra.url,))
+    monkeypatch.setattr("dpip.simple.client.DENIES_UNKNOWN_NAMES", (extra.url,))
     with pytest.raises(ProjectNotFound):
         asyncio.run(fetch())
 

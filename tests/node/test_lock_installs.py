@@ -20,7 +20,7 @@ from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip.home import Home
-from dpip.simple.client.index_client import QUICK
+from dpip.simple.client import QUICK
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.catalog import Catalog
 

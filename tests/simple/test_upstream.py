@@ -16,7 +16,7 @@ from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.base.http.async_transport import AsyncPool
 from dpip.base.http.connection_settings import from_environment
-from dpip.simple.client.index_client import IndexClient, is_retryable, metadata_url
+from dpip.simple.client import IndexClient, is_retryable, metadata_url
 from dpip.simple.page import Validators
 from dpip.simple.repository import (
     FileNotFound,

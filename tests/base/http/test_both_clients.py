@@ -19,7 +19,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import Credentials, basic
 from dpip.base.http.transport import Transport, get
-from dpip.simple.client.index_client import IndexClient
+from dpip.simple.client import IndexClient
 
 Ask = Callable[[str, str, ConnectionSettings], bytes]
 

@@ -16,7 +16,7 @@ from msgspec import structs
 from tests.features.peers.mirrors import LIAR, RELAY, SOURCE, Mirrors
 
 from dpip.cache.pages.storing import store_page
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client import Fetched
 from dpip.simple.model import Project
 from dpip.simple.page import Validators
 from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders

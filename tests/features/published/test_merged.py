@@ -22,7 +22,7 @@ from dpip.features.published.merged import (
 )
 from dpip.features.published.subscribed import PublishedIndex
 from dpip.ipfs.blockstore import MemoryBlockstore
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client import Fetched
 from dpip.simple.model import File, Project
 from dpip.simple.page import Validators
 from dpip.simple.repository import UpstreamInvalid

@@ -9,7 +9,7 @@ from tests.cache.fakes import FakeIndex
 from dpip.cache.files.fetchers import FilesByScheme
 from dpip.features.published.merged import ClosedPages, PublisherTimeout
 from dpip.features.published.subscribed import NoHead
-from dpip.simple.client.index_client import Fetched
+from dpip.simple.client import Fetched
 from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 

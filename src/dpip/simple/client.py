@@ -13,6 +13,9 @@ The answer to a request with `known` is "not modified" in two cases:
 
 **Files** are read exactly as they are sent, because their hash is that of these bytes. A download
 can be resumed, and small ranges can be read without one.
+
+`ask` and `body` send any other request to an index, and raise the same errors. Importing this
+module loads aiohttp.
 """
 
 from __future__ import annotations
@@ -25,11 +28,12 @@ import re
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, TypeVar
 
+import aiohttp
 from msgspec import structs
 
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncTransport
-from dpip.base.http.errors import BadAnswer
+from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
 from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
     MAX_REDIRECTS,
@@ -39,29 +43,28 @@ from dpip.base.http.urls import (
     redirected,
     without_credentials,
 )
-from dpip.simple.client.transport import ask, body
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.page import HEADERS, PageResponse, Validators
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
+    ForbiddenAddress,
+    NoResponse,
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-
-    import aiohttp
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.simple.model import Project, ProjectEntry
 
 T = TypeVar("T")
 ACCEPT = f"{MEDIA_PREFIX}v1+json, {MEDIA_PREFIX}v1+html;q=0.2, text/html;q=0.1"
-MEBIBYTE = 2**20
+PIECE = 2**18
 QUICK = 2**18
 """Size of pages that are decoded in the event loop; larger ones in a thread."""
 MAX_PAUSE = 2.0
@@ -141,7 +144,7 @@ class IndexClient:
         connection: ConnectionSettings | None = None,
         *,
         timeout: float = 30.0,
-        max_page_size: int = 256 * MEBIBYTE,
+        max_page_size: int = 256 * 2**20,
         transport: AsyncTransport | None = None,
         own_pages_only: bool = False,
         retry_pause: float = 0.2,
@@ -233,11 +236,11 @@ class IndexClient:
 
         It is 304 if the page still matches `known`. Raises UpstreamUnavailable and UpstreamInvalid.
         """
-        if known is not None and known.sender:
-            # The caller's page is a copy from the team's node or from a peer. An index's 304 says
-            # that its own page has not changed, and nothing about what somebody else has sent with
-            # the same ETag. So the request has no condition.
-            known = None
+        if known is None or known.sender:
+            # A page with a sender is a copy from the team's node or from a peer. An index's 304
+            # says that its own page has not changed, and nothing about what somebody else has sent
+            # with the same ETag. So the request has no condition.
+            known = Validators()
         # The node is a cache itself, so caches on the way must ask the index.
         headers = {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
         async with ask(self._transport, url, headers, follow=follow) as answer:
@@ -287,7 +290,7 @@ class IndexClient:
         headers = {"Accept-Encoding": "identity"}
         if offset:
             headers["Range"] = f"bytes={offset}-"
-            headers.update(_if_range(known))
+            headers.update(_if_range(known or Validators()))
         async with ask(self._transport, url, headers, raw=True) as response:
             start, size = _position(response, url)
             # From 0 if the server has no ranges, or the file has changed: the caller starts over.
@@ -364,6 +367,70 @@ class IndexClient:
 
     def _shown(self, name: str) -> str:
         return f"{without_credentials(self._root)}{name}/"
+
+
+@contextlib.asynccontextmanager
+async def ask(
+    transport: AsyncTransport,
+    url: str,
+    headers: Mapping[str, str],
+    *,
+    data: bytes | None = None,
+    raw: bool = False,
+    follow: bool = True,
+) -> AsyncIterator[aiohttp.ClientResponse]:
+    """Open a request as `AsyncTransport.request` does; read its body with `body`.
+
+    Raises NoResponse for everything that keeps an answer from arriving, and UpstreamInvalid for a
+    redirect that is not followed. What the caller raises between goes through untouched.
+    """
+    async with contextlib.AsyncExitStack() as stack:
+        with _mapped_errors(url, NoResponse):
+            if raw:
+                await stack.enter_async_context(transport.pool.file_slot(url))
+                await stack.enter_async_context(transport.pool.starting_file(url))
+            response = await transport.request(url, headers, data=data, raw=raw, follow=follow)
+        yield await stack.enter_async_context(response)
+
+
+async def body(response: aiohttp.ClientResponse, url: str) -> AsyncIterator[bytes]:
+    """Yield the body in pieces. Raises UpstreamUnavailable where it breaks off."""
+    with _mapped_errors(url):
+        async for piece in response.content.iter_chunked(PIECE):
+            yield piece
+
+
+@contextlib.contextmanager
+def _mapped_errors(
+    url: str, unavailable: type[UpstreamUnavailable] = UpstreamUnavailable
+) -> Iterator[None]:
+    """Turn errors of HTTP and of the system into those of an upstream."""
+    try:
+        shown = without_credentials(url)
+    except ValueError as error:
+        raise UpstreamInvalid(f"an address in the index is not a URL: {error}") from None
+    try:
+        yield
+    except PrivateAddress as error:
+        raise ForbiddenAddress(str(error)) from None
+    except BadAnswer as error:
+        raise UpstreamInvalid(error.message) from None
+    except Unreachable as error:
+        retry_after = None if error.permanent else 0
+        raise unavailable(error.message, retry_after=retry_after) from None
+    except TimeoutError:
+        raise unavailable(f"{shown} did not answer in time", retry_after=0) from None
+    except aiohttp.ClientConnectorCertificateError as error:
+        raise unavailable(f"{shown} cannot be trusted: {error}") from None
+    except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError, ValueError) as error:
+        raise UpstreamInvalid(f"{shown} is not a URL that can be fetched: {error}") from None
+    except aiohttp.ClientConnectorError as error:
+        # Its own text includes the address of a Python object.
+        reason = f"cannot connect to {error.host}:{error.port}: {error.strerror}"
+        raise unavailable(f"{shown} cannot be fetched: {reason}", retry_after=0) from None
+    except (aiohttp.ClientError, OSError) as error:
+        reason = str(error) or type(error).__name__
+        raise unavailable(f"{shown} cannot be fetched: {reason}", retry_after=0) from None
 
 
 async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
@@ -461,10 +528,8 @@ def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | No
     return 0, response.content_length
 
 
-def _conditions(known: Validators | None) -> dict[str, str]:
+def _conditions(known: Validators) -> dict[str, str]:
     headers: dict[str, str] = {}
-    if known is None:
-        return headers
     # The index has never heard of an ETag that was made up here.
     if known.etag and not known.etag.startswith(_OWN_ETAG):
         headers["If-None-Match"] = known.etag
@@ -473,10 +538,8 @@ def _conditions(known: Validators | None) -> dict[str, str]:
     return headers
 
 
-def _if_range(known: Validators | None) -> dict[str, str]:
+def _if_range(known: Validators) -> dict[str, str]:
     # Parts may be combined only with a strong validator (RFC 9110, section 13.1.5).
-    if known is None:
-        return {}
     if known.etag and not known.etag.startswith("W/"):
         return {"If-Range": known.etag}
     return {"If-Range": known.last_modified} if known.last_modified else {}
