@@ -86,6 +86,12 @@ class FakeFiles:
         chunks, size, error = self.arriving[sha256]
         return ArrivingFile(_arrive(chunks, error), size, sha256)
 
+    async def unstored(self, sha256: str, filename: str, *, must_ask: bool) -> None:
+        return None
+
+    def is_metadata_verified(self, sha256: str) -> bool:
+        return True
+
     async def metadata(self, sha256: str, filename: str) -> bytes:
         if sha256 not in self.sidecars:
             raise FileNotFound(f"no metadata for {filename!r}")
@@ -102,7 +108,7 @@ async def _arrive(chunks: list[bytes], error: Exception | None) -> AsyncIterator
 def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
     """Serve pages and files at the paths that a node has for them, without access control."""
     page_responses = PageResponses(pages, RenderedPages())
-    server = FileServer(pages=pages, files=files)
+    server = FileServer(get_page=pages.get, files=files)
 
     async def file(request: Request, key: str, filename: str) -> Response:
         return await server.answer(request, RequestedFile.of(request, key, filename))

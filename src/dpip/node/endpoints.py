@@ -60,7 +60,7 @@ class PackageHandlers:
     def archives(self, view: View) -> FileHandler:
         """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""
         server = FileServer(
-            pages=self._with_uploads(view),
+            get_page=self._with_uploads(view).get,
             files=self.core.files,
             offline=self.core.settings.offline,
             stored_metadata=self.core.stored.catalog.metadata,

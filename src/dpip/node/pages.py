@@ -10,7 +10,6 @@ the home can use it, and peers learn nothing about it.
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from cachetools import LRUCache
@@ -35,7 +34,7 @@ if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.page import Page, PageFilter, PageRequest, PageSource
+    from dpip.simple.page import Page, PageFilter, PageRequest
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.stores import Stores
 
@@ -108,10 +107,16 @@ class Pages:
         client.valid_since = index.closed_since
         client.is_readable_offline = any(layer.has_own_pages for layer in index.layers)
 
-    async def get(self, request: PageRequest) -> Page:
-        """Return a page from the one source of its name, after all filters."""
-        cache = self.of_source(self._index.routes().source_of(request.name))
-        return await self.filter(cache.get(request), OWN_INDEX, request)
+    async def get(self, request: PageRequest, index_url: str = OWN_INDEX) -> Page:
+        """Return a page after all filters.
+
+        It is from the one source of its name, or else the stored one of the index at `index_url`.
+        """
+        if index_url == OWN_INDEX:
+            cache = self.of_source(self._index.routes().source_of(request.name))
+        else:
+            cache = self.of_index(index_url)
+        return await self.filter(cache.get(request), index_url, request)
 
     async def filter(self, getting: Awaitable[Page], index_url: str, request: PageRequest) -> Page:
         """Await a page of the cache of an index; return it with the files that a client gets."""
@@ -155,10 +160,6 @@ class Pages:
             self._of_indexes[url] = PageCache(catalog, client, self.writes, timeouts)
         return self._of_indexes[url]
 
-    def source_for(self, url: str) -> PageSource:
-        """Return the filtered pages of an index: for another than the node's own, those stored."""
-        return self if url == OWN_INDEX else _FilteredCache(self, self.of_index(url))
-
     def _client_for(self, source: str) -> NodeClient:
         health = HostHealth(self._settings.timeouts)
         if (named := self._index.named_sources.get(source)) is not None:
@@ -186,16 +187,3 @@ class Pages:
             # They must not learn the name.
             return set()
         return set().union(*[await each.stored_files(record) for each in self.remote_files])
-
-
-@dataclass(frozen=True, slots=True)
-class _FilteredCache:
-    pages: Pages
-    cache: PageCache
-
-    async def get(self, request: PageRequest) -> Page:
-        index_url = self.cache.catalog.index_url
-        return await self.pages.filter(self.cache.get(request), index_url, request)
-
-    def projects(self) -> AsyncIterator[ProjectEntry]:
-        return self.cache.projects()

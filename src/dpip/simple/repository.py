@@ -6,7 +6,7 @@ The server uses only these interfaces, and the `PageSource` of `page.py`.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol
 
 from dpip.base.errors import DpipError
 
@@ -183,27 +183,6 @@ class UnstoredFile:
     read: Callable[[int, int], Awaitable[bytes]] | None
 
 
-@runtime_checkable
-class ReadsParts(Protocol):
-    """A FileSource that can read parts of a file without downloading it."""
-
-    async def unstored(self, sha256: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
-        """Return None for a file that `open` should handle. Raises the errors of the host.
-
-        Unless `must_ask`, the host is asked only if the size is not known.
-        """
-        ...
-
-
-@runtime_checkable
-class VerifiesMetadata(Protocol):
-    """A FileSource that may return the metadata of a wheel before it has verified it."""
-
-    def is_metadata_verified(self, sha256: str) -> bool:
-        """Return whether the metadata is from the wheel itself, or has the hash on its page."""
-        ...
-
-
 class FileSource(Protocol):
     """Source of distribution files, by SHA-256."""
 
@@ -215,6 +194,17 @@ class FileSource(Protocol):
         """Return the file, and download it if necessary. Concurrent requests share one download."""
         ...
 
+    async def unstored(self, sha256: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
+        """Return a file to read parts of it without a download; None if `open` should handle it.
+
+        Unless `must_ask`, the host is asked only if the size is not known. Raises its errors.
+        """
+        ...
+
     async def metadata(self, sha256: str, filename: str) -> bytes:
         """Return the METADATA file of a wheel (PEP 658) without downloading the wheel."""
+        ...
+
+    def is_metadata_verified(self, sha256: str) -> bool:
+        """Return whether the metadata is from the wheel itself, or has the hash on its page."""
         ...

@@ -517,7 +517,7 @@ class RelayedFiles:
         )
         # The tool has the link and the login itself, so neither is renewed for it.
         server = FileServer(
-            pages=self._pages.source_for(url),
+            get_page=partial(self._pages.get, index_url=url),
             files=files,
             offline=self._offline,
             stored_metadata=catalog.metadata,

@@ -108,7 +108,7 @@ class PublicIndexFiles:
             return None
         resources(http).enter_context(self._pages.writes.answering())
         files = self._files.for_file(record_at(url, name, filename, key), core.index.files)
-        server = FileServer(pages=self._pages, files=files, renews_links=False)
+        server = FileServer(get_page=self._pages.get, files=files, renews_links=False)
         serve = counting_hits(core.rules.guard_files(OWN_INDEX, server.answer), core.traffic)
         try:
             response = await serve(http, file)

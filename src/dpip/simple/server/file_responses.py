@@ -43,10 +43,8 @@ from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
     FileUnreadable,
-    ReadsParts,
     UpstreamInvalid,
     UpstreamUnavailable,
-    VerifiesMetadata,
     WholeFile,
 )
 from dpip.simple.server.page_responses import ONLY_STORED
@@ -118,66 +116,62 @@ class RequestedFile:
         return self.filename.removesuffix(METADATA_SUFFIX)
 
 
-class FileResponses:
-    """Answers requests for the archives of a FileSource, and for their metadata."""
+async def file_response(files: FileSource, request: Request, wanted: RequestedFile) -> Response:
+    """Return an archive or its metadata. Raises FileNotFound, BadRequest and as `files` does."""
+    key, filename = wanted.key, wanted.filename
+    if not is_valid_filename(filename):
+        raise BadRequest("a file name must not contain a path", path=filename)
+    if not is_file_key(key):
+        raise FileNotFound(f"invalid file key {key[:80]!r}")
+    if wanted.is_metadata:
+        return await _metadata(files, request, key, wanted.archive_name)
+    whole = files.whole(key, filename)
+    is_in_object_store = whole is not None and whole.archive.path is None
+    if is_in_object_store and not wanted.only_stored:
+        # The object store may be down; `open` then looks for another source. A request for
+        # stored files only must not lead to one.
+        whole = None
+    if whole is None and (response := await _without_download(files, request, wanted)):
+        return response
+    found = whole or await files.open(key, filename)
+    if isinstance(found, WholeFile):
+        return await _whole_file(request, found, key)
+    return await _arriving_file(request, found, key)
 
-    def __init__(self, files: FileSource) -> None:
-        self._files = files
 
-    async def answer(self, request: Request, wanted: RequestedFile) -> Response:
-        """Return a file. Raises FileNotFound, BadRequest and the errors of the source."""
-        key, filename = wanted.key, wanted.filename
-        if not is_valid_filename(filename):
-            raise BadRequest("a file name must not contain a path", path=filename)
-        if not is_file_key(key):
-            raise FileNotFound(f"invalid file key {key[:80]!r}")
-        if wanted.is_metadata:
-            return await self._metadata(request, key, wanted.archive_name)
-        whole = self._files.whole(key, filename)
-        is_in_object_store = whole is not None and whole.archive.path is None
-        if is_in_object_store and not wanted.only_stored:
-            # The object store may be down; `open` then looks for another source. A request for
-            # stored files only must not lead to one.
-            whole = None
-        if whole is None:
-            response = await self._without_download(request, wanted)
-            if response is not None:
-                return response
-        found = whole or await self._files.open(key, filename)
-        if isinstance(found, WholeFile):
-            return await _whole_file(request, found, key)
-        return await _arriving_file(request, found, key)
-
-    async def _without_download(self, request: Request, wanted: RequestedFile) -> Response | None:
-        """Answer HEAD, or a request for a small range, from the host; None if that cannot be."""
-        is_head = request.method == "HEAD"
-        may_get_unverified_part = _is_for_part(request) and not wanted.needs_hash
-        if not (is_head or may_get_unverified_part) or not isinstance(self._files, ReadsParts):
+async def _without_download(
+    files: FileSource, request: Request, wanted: RequestedFile
+) -> Response | None:
+    """Answer HEAD, or a request for a small range, from the host; None if that cannot be."""
+    is_head = request.method == "HEAD"
+    may_get_unverified_part = _is_for_part(request) and not wanted.needs_hash
+    if not (is_head or may_get_unverified_part):
+        return None
+    try:
+        # From HEAD a tool learns whether it may use ranges, which only the host can say.
+        file = await files.unstored(wanted.key, wanted.filename, must_ask=is_head)
+        if file is None:
             return None
-        try:
-            # From HEAD a tool learns whether it may use ranges, which only the host can say.
-            file = await self._files.unstored(wanted.key, wanted.filename, must_ask=is_head)
-            if file is None:
-                return None
-            return await _unstored_file(request, file)
-        except AccessDenied:
-            # This is an UpstreamUnavailable too, but a download would be refused just the same.
-            raise
-        except (FileNotFound, UpstreamInvalid, UpstreamUnavailable):
-            # The host may lack ranges, or be down. A download also asks peers and the team.
-            return None
+        return await _unstored_file(request, file)
+    except AccessDenied:
+        # This is an UpstreamUnavailable too, but a download would be refused just the same.
+        raise
+    except (FileNotFound, UpstreamInvalid, UpstreamUnavailable):
+        # The host may lack ranges, or be down. A download also asks peers and the team.
+        return None
 
-    async def _metadata(self, request: Request, key: str, filename: str) -> Response:
-        body = await self._files.metadata(key, filename)
-        etag, caching = f'"{key}.metadata"', _cache_control(key)
-        if isinstance(self._files, VerifiesMetadata) and not self._files.is_metadata_verified(key):
-            # The wheel itself may have other metadata, which is not known yet. The ETag is that of
-            # these very bytes, so that a client gets the corrected ones when it asks again.
-            etag, caching = f'"{hashlib.sha256(body).hexdigest()}.metadata"', REVALIDATE
-        headers = {"etag": etag} | caching
-        if is_not_modified(header(request, b"if-none-match"), etag):
-            return Response(None, 304, headers)
-        return Response(body, 200, headers | METADATA)
+
+async def _metadata(files: FileSource, request: Request, key: str, filename: str) -> Response:
+    body = await files.metadata(key, filename)
+    etag, caching = f'"{key}.metadata"', _cache_control(key)
+    if not files.is_metadata_verified(key):
+        # The wheel itself may have other metadata, which is not known yet. The ETag is that of
+        # these very bytes, so that a client gets the corrected ones when it asks again.
+        etag, caching = f'"{hashlib.sha256(body).hexdigest()}.metadata"', REVALIDATE
+    headers = {"etag": etag} | caching
+    if is_not_modified(header(request, b"if-none-match"), etag):
+        return Response(None, 304, headers)
+    return Response(body, 200, headers | METADATA)
 
 
 def _cache_control(key: str) -> dict[str, str]:

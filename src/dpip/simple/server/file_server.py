@@ -17,14 +17,13 @@ from __future__ import annotations
 
 import contextlib
 import enum
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import BadRequest
 from dpip.simple.codecs.rendering import file_key, file_keys
 from dpip.simple.filenames import release_of
 from dpip.simple.model import version_in
@@ -37,16 +36,17 @@ from dpip.simple.repository import (
     ProjectNotFound,
     UpstreamUnavailable,
 )
-from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses
+from dpip.simple.server.file_responses import METADATA_SUFFIX, file_response
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.page_responses import naming_outage
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from starlette.requests import Request
 
-    from dpip.simple.page import PageSource
+    from dpip.simple.model import File
+    from dpip.simple.page import Page
     from dpip.simple.repository import FileSource
     from dpip.simple.server.file_responses import RequestedFile
 
@@ -62,38 +62,28 @@ class _Listing(enum.Enum):
     UNKNOWN = "the index cannot be asked at the moment"
 
 
+@dataclass(slots=True, kw_only=True)
 class FileServer:
-    """Serves the files of an index, without access control.
+    """Serves the files of an index, without access control."""
 
-    `stored_metadata` returns the metadata of a file by its key, if that needs no download.
-    With `renews_links`, a download that is refused is tried again with the link on a new page.
+    files: FileSource
+    get_page: Callable[[PageRequest], Awaitable[Page]]
+    offline: bool = False
+    stored_metadata: Callable[[str], bytes | None] = lambda _: None
+    """Returns the metadata of a file by its key, if that needs no download."""
+    renews_links: bool = True
+    """Whether a download that is refused is tried again with the link on a new page.
+
     The relay turns that off: a tool behind the proxy has named the link itself.
     """
-
-    def __init__(
-        self,
-        *,
-        pages: PageSource,
-        files: FileSource,
-        offline: bool = False,
-        stored_metadata: Callable[[str], bytes | None] = lambda _: None,
-        renews_links: bool = True,
-    ) -> None:
-        self._renews_links = renews_links
-        self._stored_metadata = stored_metadata
-        self._source = pages
-        self._offline = offline
-        self._files = FileResponses(files)
 
     async def answer(self, request: Request, file: RequestedFile) -> Response:
         """Return a file. Raises FileNotFound, BadRequest and the errors of the source."""
         key, filename = file.key, file.filename
         if not filename:
             raise FileNotFound("unknown path, use /files/<key>/<filename>")
-        if "/" in filename:
-            raise BadRequest("a file name must not contain a path", path=f"{key}/{filename}")
         try:
-            return await self._files.answer(request, file)
+            return await file_response(self.files, request, file)
         except FileNotListed:
             listing = await self._refresh_page(key, filename)
             if listing is _Listing.NOT_LISTED:
@@ -109,33 +99,27 @@ class FileServer:
             return Response(None, 307, headers)
         except AccessDenied as refusal:
             # The link on the stored page may have a signature that has expired.
-            if not self._renews_links:
+            if not self.renews_links:
                 raise
             if await self._refresh_page(key, filename) is _Listing.NOT_LISTED:
                 raise
             try:
-                return await self._files.answer(request, file)
+                return await file_response(self.files, request, file)
             except FileNotListed:
                 # The refusal is what went wrong; a 404 would hide it.
                 raise refusal from None
         except UpstreamUnavailable:
             # During an outage, installers are offered only the files that can be served. Tools
             # that lock are offered all files of a release, and may ask for the metadata of any.
-            if not locks_all_files(request):
+            if not (file.is_metadata and locks_all_files(request)):
                 raise
-            found = await self._other_metadata(filename)
-            if found is None:
+            if (wheel := await self._other_wheel(file.archive_name)) is None:
                 raise
-            other_key, other_name = found
-            other = replace(file, key=other_key, filename=other_name)
-            return naming_outage(await self._files.answer(request, other))
+            other = replace(file, key=file_key(wheel), filename=wheel.filename + METADATA_SUFFIX)
+            return naming_outage(await file_response(self.files, request, other))
 
-    async def _other_metadata(self, filename: str) -> tuple[str, str] | None:
-        """Return the key and name of a stored metadata file that can replace a missing one."""
-        if not filename.endswith(METADATA_SUFFIX):
-            # No archive can stand in for another.
-            return None
-        wheel = filename.removesuffix(METADATA_SUFFIX)
+    async def _other_wheel(self, wheel: str) -> File | None:
+        """Return a wheel whose stored metadata can replace the missing one of another."""
         release = release_of(wheel)
         if release is None:
             return None
@@ -143,21 +127,20 @@ class FileServer:
         # the page of stored files, which does not exist if the project has none.
         with contextlib.suppress(ProjectNotFound):
             stored = PageRequest(release[0], Freshness.STORED, Purpose.INSTALL)
-            for key, other in await self._wheels_of_release(stored, wheel):
-                return key, other + METADATA_SUFFIX
+            for other in await self._wheels_of_release(stored, wheel):
+                return other
         # Of releases for other platforms, `dpip prefetch` stores only metadata. These are on the
         # complete page. If that cannot be had, the caller reports the outage.
         with contextlib.suppress(DpipError):
-            for key, other in await self._wheels_of_release(PageRequest(release[0]), wheel):
-                if self._stored_metadata(key) is not None:
-                    return key, other + METADATA_SUFFIX
+            for other in await self._wheels_of_release(PageRequest(release[0]), wheel):
+                if self.stored_metadata(file_key(other)) is not None:
+                    return other
         return None
 
-    async def _wheels_of_release(self, request: PageRequest, wheel: str) -> list[tuple[str, str]]:
-        """Return key and name of the wheels on a page that have the version of another."""
-        project, version = await (await self._source.get(request)).decode(), version_in(wheel)
-        wheels = (file for file in project.files if file.is_wheel)
-        return [(file_key(f), f.filename) for f in wheels if version_in(f.filename) == version]
+    async def _wheels_of_release(self, request: PageRequest, wheel: str) -> list[File]:
+        """Return the wheels on a page that have the version of another."""
+        project, version = await (await self.get_page(request)).decode(), version_in(wheel)
+        return [f for f in project.files if f.is_wheel and version_in(f.filename) == version]
 
     async def _refresh_page(self, key: str, filename: str) -> _Listing:
         """Fetch the project page of a file, and return whether it lists the file."""
@@ -166,7 +149,7 @@ class FileServer:
             # Only the name of a wheel or an sdist says which page to fetch.
             return _Listing.NOT_LISTED
         try:
-            page = await self._source.get(PageRequest(release[0], Freshness.CONFIRMED))
+            page = await self.get_page(PageRequest(release[0], Freshness.CONFIRMED))
             project = await page.decode()
         except UpstreamUnavailable:
             return self._listing_without_index()
@@ -183,4 +166,4 @@ class FileServer:
     def _listing_without_index(self) -> _Listing:
         # An outage may end before the installer's next attempt. A node that is offline will not
         # ask the index then either.
-        return _Listing.NOT_LISTED if self._offline else _Listing.UNKNOWN
+        return _Listing.NOT_LISTED if self.offline else _Listing.UNKNOWN
