@@ -115,8 +115,7 @@ def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
 
     routes = [
         Route("/simple", GET, Access.ANYONE, lambda _: redirect_to_root),
-        Route("/simple/", GET, Access.ANYONE, lambda _: page_responses.root),
-        Route("/simple/{name:rest}", GET, Access.ANYONE, lambda _: page_responses.project),
+        Route("/simple/{name:rest}", GET, Access.ANYONE, lambda _: page_responses.answer),
         Route("/files/{key}/{filename:rest}", GET, Access.ANYONE, lambda _: file),
     ]
     no_view: Any = None

@@ -74,7 +74,6 @@ class NodeApplication:
             return partial(self.relay.answer_without_proxy, own)
 
         return [
-            Route("/simple/", GET, Access.PROJECTS, lambda view: built.pages(view).root),
             Route("/simple/{name:rest}", GET, Access.PROJECTS, built.project_pages),
             Route("/private/{name:rest}", GET, Access.PROJECTS, built.private_index),
             Route("/files/{key}/{filename:rest}", GET, Access.FILES, built.archives),

@@ -29,22 +29,16 @@ class PackageHandlers:
 
     core: NodeCore
 
-    def pages(self, view: View) -> PageResponses:
-        """Build what answers `/simple/`."""
-        return PageResponses(view.pages, self.core.pages.rendered, with_placeholders=True)
-
     def project_pages(self, view: View) -> Endpoint:
-        """Build what answers `/simple/<name>`."""
-        plain = self.pages(view)
-        rendered = self.core.pages.rendered
-        extended = PageResponses(self._with_uploads(view), rendered, with_placeholders=True)
+        """Build what answers `/simple/`."""
+        plain, extended = self._responses(view.pages), self._responses(self._with_uploads(view))
 
         async def answer(request: Request, name: str) -> Response:
             # uv writes down the index that it has asked. Other tools that lock may have this one
             # as a mirror, as poetry does with its plugin, and then name the public index.
             is_uv = (header(request, b"user-agent") or "").startswith("uv/")
             pages = extended if is_uv or not locks_all_files(request) else plain
-            return await pages.project(request, name)
+            return await pages.answer(request, name)
 
         return answer
 
@@ -52,7 +46,10 @@ class PackageHandlers:
         """Build what answers `/private/`."""
         if not view.is_reader:
             return require_login
-        return PrivateIndex(self.core.pages, self.core.index.routes).answer
+        return self._responses(PrivateIndex(self.core.pages, self.core.index.routes)).answer
+
+    def _responses(self, pages: PageSource) -> PageResponses:
+        return PageResponses(pages, self.core.pages.rendered, with_placeholders=True)
 
     def _with_uploads(self, view: View) -> PageSource:
         return ExtendedPages(view.pages, self.core.index.routes) if view.is_reader else view.pages

@@ -17,7 +17,6 @@ from dpip.node.extended_pages import ExtendedPages
 from dpip.simple.model import ProjectEntry
 from dpip.simple.repository import LoginRequired, ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE, project_of, uploads_of
-from dpip.simple.server import PageResponses
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -25,8 +24,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.node.pages import Pages
-    from dpip.simple.page import Page, PageRequest
+    from dpip.simple.page import Page, PageRequest, PageSource
     from dpip.simple.routing import Routes
 
 
@@ -40,19 +38,12 @@ class NoPrivateFiles(DpipError):
 
 
 class PrivateIndex:
-    """Answers readers. With `source`, it has only the names of that source, and stands for it."""
+    """The PageSource for readers. With `source`, it has only the names of that source."""
 
-    def __init__(self, pages: Pages, routes: Callable[[], Routes], source: str = "") -> None:
+    def __init__(self, pages: PageSource, routes: Callable[[], Routes], source: str = "") -> None:
         self._pages = ExtendedPages(pages, routes)
         self._routes = routes
         self._source = source
-        self._responses = PageResponses(self, pages.rendered, with_placeholders=True)
-
-    async def answer(self, request: Request, name: str) -> Response:
-        """Return the page of a project, or the list of projects for ""."""
-        if name:
-            return await self._responses.project(request, name)
-        return await self._responses.root(request)
 
     async def get(self, request: PageRequest) -> Page:
         """Return a page. Raises ProjectNotFound for public names, and NoPrivateFiles."""

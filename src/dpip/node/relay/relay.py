@@ -218,12 +218,11 @@ class Relay:
             key, _, filename = path.removeprefix("/files/").partition("/")
             return await self._own.serve_file(http, key, filename)
         own, routes = self._own_pages, self._index.routes
-        if path.startswith("/private/"):
-            index = PrivateIndex(own, routes, source)
-            return await index.answer(http, path.removeprefix("/private/"))
-        pages = PageResponses(ExtendedPages(own, routes), own.rendered)
-        name = path.removeprefix("/simple/")
-        return await (pages.project(http, name) if name else pages.root(http))
+        _, index, name = path.split("/", 2)
+        is_private = index == "private"
+        pages = PrivateIndex(own, routes, source) if is_private else ExtendedPages(own, routes)
+        responses = PageResponses(pages, own.rendered, with_placeholders=is_private)
+        return await responses.answer(http, name)
 
     async def _answer(self, request: ToolRequest) -> Response:
         name = project_from_filename(request.archive_name)

@@ -37,7 +37,7 @@ class RenderedPage:
     """A project page as the node sends it.
 
     `etag` is the quoted ETag; each encoding adds its own suffix. The other encodings are empty
-    until somebody needs them: see `add_gzip` and `add_html`.
+    until somebody needs them: see `compress` and `add_html`.
     """
 
     json: bytes
@@ -101,11 +101,6 @@ def render(project: Project, urls: Sequence[str] | None = None) -> RenderedPage:
 def compress(body: bytes) -> bytes:
     """Compress a body as pages are sent and stored."""
     return gzip.compress(body, GZIP_LEVEL, mtime=0)
-
-
-def add_gzip(page: RenderedPage) -> None:
-    """Compress the JSON of a page, unless that is done."""
-    page.json_gzip = page.json_gzip or compress(page.json)
 
 
 def add_html(page: RenderedPage) -> None:

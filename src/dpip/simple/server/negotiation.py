@@ -35,13 +35,13 @@ class PageFormat(Enum):
 
 
 # In order of preference, for clients that accept several with the same quality.
-_OFFERS: tuple[tuple[str, PageFormat], ...] = (
-    ("text/html", PageFormat.TEXT_HTML),
-    (f"{MEDIA_PREFIX}v1+json", PageFormat.JSON),
-    (f"{MEDIA_PREFIX}v1+html", PageFormat.HTML),
-    (f"{MEDIA_PREFIX}latest+json", PageFormat.JSON),
-    (f"{MEDIA_PREFIX}latest+html", PageFormat.HTML),
-)
+_OFFERS = {
+    "text/html": PageFormat.TEXT_HTML,
+    f"{MEDIA_PREFIX}v1+json": PageFormat.JSON,
+    f"{MEDIA_PREFIX}v1+html": PageFormat.HTML,
+    f"{MEDIA_PREFIX}latest+json": PageFormat.JSON,
+    f"{MEDIA_PREFIX}latest+html": PageFormat.HTML,
+}
 
 
 @lru_cache(maxsize=256)
@@ -51,25 +51,16 @@ def choose_format(accept: str | None, override: str | None = None) -> PageFormat
     Raises NotAcceptable.
     """
     if override is not None:
-        return _named(override)
+        if override not in _OFFERS:
+            raise NotAcceptable(f"index pages are not available as {override[:200]!r}")
+        return _OFFERS[override]
     if accept is None or not accept.strip():
         return PageFormat.TEXT_HTML
     ranges = _parse(accept)
-    best, best_quality = PageFormat.TEXT_HTML, 0.0
-    for media_type, form in _OFFERS:
-        quality = _quality(media_type, ranges)
-        if quality > best_quality:
-            best, best_quality = form, quality
-    if best_quality == 0:
+    best = max(_OFFERS, key=lambda media_type: _quality(media_type, ranges))
+    if _quality(best, ranges) == 0:
         raise NotAcceptable(f"index pages are not available as {accept[:200]!r}")
-    return best
-
-
-def _named(media_type: str) -> PageFormat:
-    for offered, form in _OFFERS:
-        if media_type == offered:
-            return form
-    raise NotAcceptable(f"index pages are not available as {media_type[:200]!r}")
+    return _OFFERS[best]
 
 
 def _parse(header: str) -> dict[str, float]:
@@ -106,7 +97,5 @@ def _quality(media_type: str, ranges: dict[str, float]) -> float:
 @lru_cache(maxsize=256)
 def accepts_gzip(accept_encoding: str | None) -> bool:
     """Return whether a client accepts gzip (RFC 9110, section 12.5.3)."""
-    if not accept_encoding:
-        return False
-    codings = _parse(accept_encoding)
+    codings = _parse(accept_encoding or "")
     return codings.get("gzip", codings.get("x-gzip", codings.get("*", 0.0))) > 0

@@ -21,7 +21,7 @@ from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import BadRequest, client_address, header
 from dpip.base.handlers.responses import StreamedResponse, begun
 from dpip.simple.codecs import project_list
-from dpip.simple.codecs.rendering import add_gzip, add_html, render
+from dpip.simple.codecs.rendering import add_html, compress, render
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES, Freshness, LockedFiles, PageRequest, Purpose
@@ -98,8 +98,10 @@ class PageResponses:
         self._rendered = rendered
         self._fresh = f"max-age={max_age}"
 
-    async def project(self, request: Request, name: str) -> Response:
-        """Answer `/simple/<name>`. `name` is as the client has written it, such as "Flask/"."""
+    async def answer(self, request: Request, name: str) -> Response:
+        """Answer `/simple/<name>`, with the name as it is written, such as "Flask/", or empty."""
+        if not name:
+            return await self._project_list(request)
         # The link of a placeholder is relative to its page.
         if (project := project_of_placeholder(name)) is not None:
             return await answer_for_placeholder(self._pages, project, name)
@@ -112,7 +114,8 @@ class PageResponses:
 
     async def respond(self, request: Request, page: RenderedPage, *, is_stale: bool) -> Response:
         """Return a page in the format that the client prefers, or 304 if the client has it."""
-        form, gzipped, known = _request_options(request)
+        form, gzipped = _negotiate(request)
+        known = header(request, b"if-none-match")
         etag = f'{page.etag[:-1]}-{_SUFFIX[form]}"'
         if known and etag in known:
             gzipped = False
@@ -137,9 +140,9 @@ class PageResponses:
         headers |= {"content-type": form.value, **_NO_SNIFF}
         return Response(await _body(page, form, gzipped), 200, headers)
 
-    async def root(self, request: Request) -> Response:
+    async def _project_list(self, request: Request) -> Response:
         """Answer `/simple/`: stream the list of all projects in constant memory."""
-        form, gzipped, _ = _request_options(request)
+        form, gzipped = _negotiate(request)
         headers = {"content-type": form.value, "cache-control": self._fresh, **_VARY, **_NO_SNIFF}
         encode = project_list.encode_json if form.is_json else project_list.encode_html
         pieces = await begun(request, encode(self._pages.projects()))
@@ -191,19 +194,10 @@ async def _compressed(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
     yield compressor.flush()
 
 
-def _request_options(request: Request) -> tuple[PageFormat, bool, str | None]:
-    """Return the format, whether to compress, and the If-None-Match header of a request."""
-    accept = encoding = known = None
-    for key, value in request["headers"]:
-        if key == b"accept":
-            accept = value if accept is None else accept + b"," + value
-        elif key == b"accept-encoding":
-            encoding = value
-        elif key == b"if-none-match":
-            known = value if known is None else known + b"," + value
-    form = choose_format(None if accept is None else accept.decode("latin-1"), _override(request))
-    gzipped = encoding is not None and accepts_gzip(encoding.decode("latin-1"))
-    return form, gzipped, None if known is None else known.decode("latin-1")
+def _negotiate(request: Request) -> tuple[PageFormat, bool]:
+    """Return the format for a request, and whether to compress."""
+    form = choose_format(header(request, b"accept"), _override(request))
+    return form, accepts_gzip(header(request, b"accept-encoding"))
 
 
 def _override(request: Request) -> str | None:
@@ -218,7 +212,7 @@ def _override(request: Request) -> str | None:
 async def _body(page: RenderedPage, form: PageFormat, gzipped: bool) -> bytes:
     if form.is_json:
         if gzipped and not page.json_gzip:
-            await asyncio.to_thread(add_gzip, page)
+            page.json_gzip = await asyncio.to_thread(compress, page.json)
         return page.json_gzip if gzipped else page.json
     if not page.html_gzip:
         await asyncio.to_thread(add_html, page)
