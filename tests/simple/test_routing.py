@@ -29,7 +29,8 @@ class Shelf:
 
 def listed(patterns: dict[str, str], **shelves: Shelf) -> list[str]:
     async def main() -> list[str]:
-        entries = routed_entries(Routes.from_patterns(patterns), shelves)
+        lists = {source: shelf.projects() for source, shelf in shelves.items()}
+        entries = routed_entries(Routes.from_patterns(patterns), lists)
         return [entry.name async for entry in entries]
 
     return asyncio.run(main())

@@ -132,7 +132,8 @@ class Pages:
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield all projects, each from its own source."""
         routes = self._index.routes()
-        return routed_entries(routes, {name: self.of_source(name) for name in routes.sources})
+        lists = {name: self.of_source(name).projects() for name in routes.sources}
+        return routed_entries(routes, lists)
 
     # The caches
 

@@ -30,7 +30,6 @@ SDIST_SUFFIXES = (".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz")
 _VALID_NAME = re.compile(r"[A-Z0-9]([A-Z0-9._-]*[A-Z0-9])?", re.IGNORECASE)
 _VALID_FILENAME = re.compile(r"[^\x00-\x1f\x7f/\\:]+")
 _NOT_IN_FILENAMES = bytes(range(0x20)) + b"\x7f/\\:"
-_VERSION = re.compile(r"\d+\.\d+")
 _SDIST_VERSION = re.compile(r".+-(\d[^-]*|v\d[^-]*)")
 
 
@@ -57,11 +56,6 @@ def are_valid_filenames(names: Sequence[str]) -> bool:
         and "/." not in "/".join(["", *names])
         and joined.translate(None, _NOT_IN_FILENAMES) == joined
     )
-
-
-def supported_version(version: str) -> bool:
-    """Return whether pages of this API version can be read: major version 1 (PEP 629)."""
-    return _VERSION.fullmatch(version) is not None and version.split(".", maxsplit=1)[0] == "1"
 
 
 def versions_of(files: Iterable[File]) -> tuple[str, ...]:

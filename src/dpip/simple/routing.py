@@ -16,7 +16,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass, field, replace
 from heapq import heapify, heappop, heapreplace
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
@@ -126,16 +126,8 @@ def _invalid(pattern: str) -> UsageError:
     )
 
 
-class ProjectLister(Protocol):
-    """A source with a project list."""
-
-    def projects(self) -> AsyncIterator[ProjectEntry]:
-        """Yield the project list, sorted by name."""
-        ...
-
-
 async def routed_entries(
-    routes: Routes, sources: Mapping[str, ProjectLister]
+    routes: Routes, sources: Mapping[str, AsyncIterator[ProjectEntry]]
 ) -> AsyncIterator[ProjectEntry]:
     """Merge project lists, sorted by name.
 
@@ -143,8 +135,8 @@ async def routed_entries(
     """
     async with contextlib.AsyncExitStack() as stack:
         waiting = []
-        for order, (source, lister) in enumerate(sources.items()):
-            entries = _own(routes, source, lister)
+        for order, (source, listed) in enumerate(sources.items()):
+            entries = _own(routes, source, listed)
             stack.push_async_callback(entries.aclose)
             first = await anext(entries, None)
             if first is not None:
@@ -161,9 +153,9 @@ async def routed_entries(
 
 
 async def _own(
-    routes: Routes, source: str, lister: ProjectLister
+    routes: Routes, source: str, listed: AsyncIterator[ProjectEntry]
 ) -> AsyncGenerator[ProjectEntry, None]:
-    async for entry in lister.projects():
+    async for entry in listed:
         if routes.source_of(entry.key) == source and not entry.key.endswith(_UPLOADS):
             yield entry
 
@@ -194,11 +186,15 @@ def shown_routes(table: Mapping[str, str]) -> dict[str, str]:
 
 def is_of_team(pattern: str, team: Routes) -> bool:
     """Return whether the routes of a team take all the names that a normalized pattern covers."""
+    return _source_of_pattern(team, pattern) == TEAM
+
+
+def _source_of_pattern(routes: Routes, pattern: str) -> str:
     if pattern == _ANY:
-        return team.default == TEAM
+        return routes.default
     if not pattern.endswith(_ANY):
-        return team.source_of(pattern) == TEAM
-    return replace(team, names={}).source_of(_normalized(pattern)) == TEAM
+        return routes.source_of(pattern)
+    return replace(routes, names={}).source_of(_normalized(pattern))
 
 
 def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str, str]:
@@ -211,8 +207,6 @@ def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str
         # The team's exceptions are from its own names only: they make none of the owner's public.
         if team[pattern] == TEAM or pattern == _ANY:
             return team[pattern]
-        if not pattern.endswith(_ANY):
-            return own_routes.source_of(pattern)
-        return replace(own_routes, names={}).source_of(_normalized(pattern))
+        return _source_of_pattern(own_routes, pattern)
 
     return {pattern: source(pattern) for pattern in team} | kept

@@ -6,6 +6,7 @@ Files with unsafe names are ignored.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -15,10 +16,8 @@ from dpip.simple.model import (
     File,
     Namespace,
     Project,
-    ProjectEntry,
     are_valid_filenames,
     is_valid_filename,
-    supported_version,
     versions_of,
 )
 from dpip.simple.repository import UpstreamInvalid
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
 
 MAX_SERIAL_DIGITS = 18
 """Maximum number of digits in a serial, which then fits in a signed 64-bit integer."""
+_SUPPORTED_VERSION = re.compile(r"1\.\d+")
 
 
 class Meta(msgspec.Struct):
@@ -46,37 +46,34 @@ def serial_of(value: int | str | None) -> int | None:
     return int(value) if is_number else None
 
 
-class _File(msgspec.Struct, gc=False):
+class _File(msgspec.Struct, rename="kebab", gc=False):
     filename: str
     url: str
     hashes: dict[str, str] | None = None
-    requires_python: str | None = msgspec.field(name="requires-python", default=None)
+    requires_python: str | None = None
     size: int | None = None
-    upload_time: str | None = msgspec.field(name="upload-time", default=None)
+    upload_time: str | None = None
     yanked: bool | str | None = None
-    core_metadata: bool | dict[str, str] | None = msgspec.field(name="core-metadata", default=None)
-    dist_info_metadata: bool | dict[str, str] | None = msgspec.field(
-        name="dist-info-metadata", default=None
-    )
-    misspelled_metadata: bool | dict[str, str] | None = msgspec.field(
-        name="data-dist-info-metadata", default=None
-    )
-    gpg_sig: bool | None = msgspec.field(name="gpg-sig", default=None)
+    core_metadata: bool | dict[str, str] | None = None
+    dist_info_metadata: bool | dict[str, str] | None = None
+    data_dist_info_metadata: bool | dict[str, str] | None = None
+    """A misspelling that some indexes send."""
+    gpg_sig: bool | None = None
     provenance: str | None = None
 
 
-class _SentFile(msgspec.Struct, omit_defaults=True, gc=False):
+class _SentFile(msgspec.Struct, rename="kebab", omit_defaults=True, gc=False):
     """A file as it is encoded. Only fields with a default may be missing."""
 
     filename: str
     url: str
     hashes: dict[str, str]
-    requires_python: str | None = msgspec.field(name="requires-python")
+    requires_python: str | None
     yanked: bool | str
-    core_metadata: bool | dict[str, str] = msgspec.field(name="core-metadata")
+    core_metadata: bool | dict[str, str]
     size: int | None = None
-    upload_time: str | None = msgspec.field(name="upload-time", default=None)
-    gpg_sig: bool | None = msgspec.field(name="gpg-sig", default=None)
+    upload_time: str | None = None
+    gpg_sig: bool | None = None
     provenance: str | None = None
 
 
@@ -164,7 +161,7 @@ def decode_file(row: object) -> File:
 
 def check_version(version: str) -> None:
     """Raise UpstreamInvalid if dpip does not support this API version (PEP 629)."""
-    if not supported_version(version):
+    if not _SUPPORTED_VERSION.fullmatch(version):
         raise UpstreamInvalid(
             f"the index uses version {version!r} of the Simple API, dpip supports 1.x"
         )
@@ -175,7 +172,7 @@ def _to_file(row: _File) -> File:
     if metadata is None:
         metadata = row.dist_info_metadata
     if metadata is None:
-        metadata = row.misspelled_metadata
+        metadata = row.data_dist_info_metadata
     hashes = row.hashes or {}
     sha256 = hashes.get("sha256")
     if sha256 is None or len(hashes) != 1 or sha256 != sha256.lower():
@@ -217,11 +214,14 @@ def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -
             row.url = url
             if row.core_metadata is False and not file.unreadable:
                 row.core_metadata = file.filename[-4:] == ".whl"
+    meta: dict[str, object] = {"api-version": project.api_version}
+    if project.last_serial is not None:
+        meta["_last-serial"] = project.last_serial
     status: dict[str, str] = {"status": project.status}
     if project.status_reason is not None:
         status["reason"] = project.status_reason
     page: dict[str, object] = {
-        "meta": _encode_meta(project.api_version, project.last_serial),
+        "meta": meta,
         "name": project.name,
         "project-status": status,
         "versions": list(project.versions),
@@ -230,13 +230,6 @@ def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -
     if project.namespaces is not None:
         page["namespaces"] = project.namespaces or None
     return _encoder.encode(page)
-
-
-def _encode_meta(version: str, last_serial: int | None) -> dict[str, object]:
-    meta: dict[str, object] = {"api-version": version}
-    if last_serial is not None:
-        meta["_last-serial"] = last_serial
-    return meta
 
 
 def encode_file(file: File) -> dict[str, object]:
@@ -259,14 +252,6 @@ def _sent(file: File) -> _SentFile:
         file.gpg_sig,
         file.provenance,
     )
-
-
-def encode_json_entry(entry: ProjectEntry) -> bytes:
-    """Encode an entry of the project list."""
-    row: dict[str, object] = {"name": entry.name}
-    if entry.last_serial is not None:
-        row["_last-serial"] = entry.last_serial
-    return _encoder.encode(row)
 
 
 class _Link(msgspec.Struct, gc=False):

@@ -31,7 +31,7 @@ PIECE = 64 * 2**10
 """Size of the pieces of an encoded list in bytes."""
 
 
-class _Row(msgspec.Struct):
+class _Row(msgspec.Struct, omit_defaults=True):
     name: str
     last_serial: int | str | None = msgspec.field(name="_last-serial", default=None)
 
@@ -149,7 +149,7 @@ async def encode_json(entries: AsyncIterable[ProjectEntry]) -> AsyncGenerator[by
     pending = bytearray(b'{"meta":{"api-version":"%b"},"projects":[' % API_VERSION.encode())
     separator = b""
     async for entry in entries:
-        pending += separator + json_codec.encode_json_entry(entry)
+        pending += separator + msgspec.json.encode(_Row(entry.name, entry.last_serial))
         separator = b","
         if len(pending) >= PIECE:
             yield bytes(pending)
