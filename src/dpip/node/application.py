@@ -11,13 +11,13 @@ from dpip.client.changes import remove_route, set_route
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.policy import Access, Policy, Route
 from dpip.node.access.sessions import answer_proof, open_page
-from dpip.node.admin.application import AdminServer
+from dpip.node.admin.application import answer_admin
 from dpip.node.admin.settings import LiveSettings
 from dpip.node.endpoints import PackageHandlers
-from dpip.node.monitoring.metrics import Metrics, RequestStats
+from dpip.node.monitoring.metrics import RequestStats, answer_metrics
 from dpip.node.monitoring.monitor import RequestMonitor
-from dpip.node.monitoring.refusals import DeletionExplainer, Refusals
-from dpip.node.monitoring.status import Status
+from dpip.node.monitoring.refusals import Refusals
+from dpip.node.monitoring.status import answer_health, answer_ready
 from dpip.node.relay.host_paths import HostPaths
 from dpip.node.relay.relay import Relay
 from dpip.node.routing import AND_BELOW, router
@@ -88,15 +88,15 @@ class NodeApplication:
     def _owner_routes(self) -> list[Route]:
         """Return the paths for the owner's commands, and for operators."""
         core, services = self._core, self._extensions.services
-        admin, status = self._admin(), Status(core, services)
-        metrics = Metrics(core, self._stats, services)
+        admin, metrics = self._admin(), partial(answer_metrics, core, self._stats, services)
+        health, ready = partial(answer_health, core, services), partial(answer_ready, core)
         prove, sign_in = partial(answer_proof, core.owner), partial(open_page, core.owner)
         return [
-            Route("/admin/{name}", None, Access.ADMIN, lambda _: admin.answer),
+            Route("/admin/{name}", None, Access.ADMIN, lambda _: admin),
             Route(f"/proof{AND_BELOW}", None, Access.ANYONE, lambda _: prove),
-            Route(f"/healthz{AND_BELOW}", None, Access.ANYONE, lambda _: status.health),
-            Route(f"/readyz{AND_BELOW}", None, Access.ANYONE, lambda _: status.ready),
-            Route(f"/metrics{AND_BELOW}", None, Access.ANYONE, lambda _: metrics.answer),
+            Route(f"/healthz{AND_BELOW}", None, Access.ANYONE, lambda _: health),
+            Route(f"/readyz{AND_BELOW}", None, Access.ANYONE, lambda _: ready),
+            Route(f"/metrics{AND_BELOW}", None, Access.ANYONE, lambda _: metrics),
             Route(f"/open{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: sign_in),
         ]
 
@@ -106,11 +106,10 @@ class NodeApplication:
         for service in self._extensions.services:
             await service.reload()
 
-    def _admin(self) -> AdminServer:
+    def _admin(self) -> Endpoint:
         """Build the admin API."""
         core, extensions = self._core, self._extensions
-        explainers = [*extensions.explainers, DeletionExplainer(core.pages.deleted)]
-        refusals = Refusals(core, self._stats.recent, explainers)
+        refusals = Refusals(core, self._stats.recent, extensions.explainers)
         live = self._settings
 
         async def stop() -> None:
@@ -135,7 +134,7 @@ class NodeApplication:
             **core.changes.operation(remove_route),
             **extensions.changes,
         }
-        return AdminServer(questions, changes)
+        return partial(answer_admin, questions, changes)
 
     def _asgi(self) -> ASGIApp:
         """Return the routes as one application, with what holds for all requests around each."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from starlette.responses import Response
@@ -12,7 +13,7 @@ from dpip.base.handlers.requests import header
 from dpip.cache.files.hits import counting_hits
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_login
-from dpip.simple.server import FileServer, PageResponses, ProvenanceResponses, locks_all_files
+from dpip.simple.server import FileServer, PageResponses, locks_all_files, provenance_of_download
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -81,4 +82,4 @@ class PackageHandlers:
 
     def attestations(self, _view: View) -> Endpoint:
         """Build what answers for the provenance of downloaded files."""
-        return ProvenanceResponses(lambda _: None, self.core.provenances.get).of_download
+        return partial(provenance_of_download, self.core.provenances.get)

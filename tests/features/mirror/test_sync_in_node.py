@@ -24,7 +24,7 @@ from dpip.client import control
 from dpip.client.ipc.process import read_record
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync.sync import SyncLimits
-from dpip.node.admin.application import AdminServer
+from dpip.node.admin.application import answer_admin
 from dpip.settings import Settings
 
 pytestmark = pytest.mark.process
@@ -125,7 +125,7 @@ def test_a_sync_ends_with_its_command() -> None:
 
     ended: list[bool] = []
     messages = [{"type": "http.request"}, {"type": "http.disconnect"}]
-    application = monitored(partial(AdminServer({}, {"sync": endless}).answer, name="sync"))
+    application = monitored(partial(answer_admin, {}, {"sync": endless}, name="sync"))
 
     async def main() -> None:
         await application(request_for("/admin/sync", method="POST").scope, receive, send)

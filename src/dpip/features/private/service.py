@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -18,7 +19,7 @@ from dpip.node.index import NamedSource
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
 from dpip.simple.routing import PRIVATE
-from dpip.simple.server import ProvenanceResponses, UploadServer
+from dpip.simple.server import UploadServer, provenance_of_upload
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -108,4 +109,4 @@ class PrivateService(Service):
 
     def _attestations(self, view: View) -> Endpoint:
         of_uploads = self.packages.attestations if view.is_reader else lambda _: None
-        return ProvenanceResponses(of_uploads, self._core.provenances.get).of_upload
+        return partial(provenance_of_upload, of_uploads)

@@ -32,33 +32,27 @@ MAX_REQUEST = 2**26
 """Bytes. The hashes of a very large lock file take a few megabytes."""
 
 
-class AdminServer:
-    """Runs `questions` for GET and `changes` for POST.
+async def answer_admin(
+    questions: Operations, changes: Operations, request: Request, name: str
+) -> Response:
+    """Run one of `questions` for GET, or of `changes` for POST.
 
-    An operation gets the address of the caller if it has the parameter `client`.
+    An operation gets the address of the caller if it has the parameter `client`. Its error is its
+    result: the command gets all of it, with the exit code. Raises FileNotFound and
+    MethodNotAllowed.
     """
-
-    def __init__(self, questions: Operations, changes: Operations) -> None:
-        self._operations = {**questions, **changes}
-        self._methods = dict.fromkeys(questions, GET) | dict.fromkeys(changes, POST)
-
-    async def answer(self, request: Request, name: str) -> Response:
-        """Run the operation with a name. Raises FileNotFound and MethodNotAllowed.
-
-        The error of an operation is its result: the command gets all of it, with the exit code.
-        """
-        if (operation := self._operations.get(name)) is None:
-            raise nothing_at(request)
-        require_method(request, self._methods[name])
-        try:
-            running = operation(**await _arguments(operation, request))
-            if isinstance(running, AsyncGenerator):
-                headers = {"content-type": "application/jsonl", "cache-control": "no-store"}
-                return _ReportStream(_lines(running), 200, headers)
-            status, answer = 200, await running
-        except DpipError as error:
-            status, answer = 400, _described(error)
-        return uncached(_line(answer), "application/json", status)
+    if (operation := changes.get(name) or questions.get(name)) is None:
+        raise nothing_at(request)
+    require_method(request, POST if name in changes else GET)
+    try:
+        running = operation(**await _arguments(operation, request))
+        if isinstance(running, AsyncGenerator):
+            headers = {"content-type": "application/jsonl", "cache-control": "no-store"}
+            return _ReportStream(_lines(running), 200, headers)
+        status, answer = 200, await running
+    except DpipError as error:
+        status, answer = 400, _described(error)
+    return uncached(_line(answer), "application/json", status)
 
 
 async def _arguments(operation: Callable[..., Any], request: Request) -> Any:

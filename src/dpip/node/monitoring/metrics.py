@@ -20,7 +20,7 @@ from dpip.node.monitoring.refusals import RecentRequests
 from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from prometheus_client import Metric
     from starlette.requests import Request
@@ -92,29 +92,28 @@ class RequestStats:
             self._traffic.add(time.time(), requests=1, failures=failed)
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Metrics:
-    """Answers `/metrics`."""
+async def answer_metrics(
+    core: NodeCore, stats: RequestStats, services: Sequence[Service], _request: Request
+) -> Response:
+    """Answer `/metrics`."""
+    more = [metric for service in services for metric in await service.metrics()]
+    body = await asyncio.to_thread(generate_latest, _Collector(core, stats, more))
+    return uncached(body, CONTENT_TYPE_LATEST)
 
+
+@dataclass(frozen=True, slots=True)
+class _Collector:
     core: NodeCore
     stats: RequestStats
-    services: Sequence[Service]
+    of_features: list[Metric]
 
-    async def answer(self, _request: Request) -> Response:
-        """Return all metrics."""
-        more = [metric for service in self.services for metric in await service.metrics()]
-        return uncached(await asyncio.to_thread(self._exposition, more), CONTENT_TYPE_LATEST)
-
-    def _exposition(self, more: list[Metric]) -> bytes:
-        metrics = [
-            *ProcessCollector(registry=None).collect(),
-            *self.stats.registry.collect(),
-            *_activity(self.core),
-            *_health(self.core),
-            *_savings(self.core.traffic),
-            *more,
-        ]
-        return generate_latest(_Collected(metrics))
+    def collect(self) -> Iterator[Metric]:
+        yield from ProcessCollector(registry=None).collect()
+        yield from self.stats.registry.collect()
+        yield from _activity(self.core)
+        yield from _health(self.core)
+        yield from _savings(self.core.traffic)
+        yield from self.of_features
 
 
 def _activity(core: NodeCore) -> Iterator[Metric]:
@@ -192,11 +191,3 @@ def _with_values(
     for label, value in sorted(values.items()):
         metric.add_metric([label], value)
     return metric
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class _Collected:
-    metrics: list[Metric]
-
-    def collect(self) -> Iterable[Metric]:
-        return self.metrics

@@ -31,7 +31,6 @@ if TYPE_CHECKING:
 
     from dpip.base.errors import DpipError
     from dpip.node.core import NodeCore
-    from dpip.node.deleted_files import DeletedFiles
 
 PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
 """Beginnings of the paths of pages and files."""
@@ -81,20 +80,6 @@ class Explainer:
     def improve(self, refusal: Refusal) -> Refusal:
         """Return a refusal with a better message or hint, if there is one."""
         return refusal
-
-
-class DeletionExplainer(Explainer):
-    """Says that the node has a file which its index has deleted."""
-
-    def __init__(self, deleted: DeletedFiles) -> None:
-        self._deleted = deleted
-
-    def left_out(self, names: list[str]) -> Refusal | None:
-        """Return how to allow such a file, for the first of these projects that has any."""
-        for name in names:
-            if error := self._deleted.why_missing(name):
-                return Refusal(name, error.slug, error.message, error.hint)
-        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,6 +177,7 @@ class Refusals:
         self._recent = recent
         self._index = core.index
         self._stored = core.stored
+        self._deleted = core.pages.deleted
         self._explainers = explainers
 
     async def latest(self, since: str, client: str) -> dict[str, object]:
@@ -221,7 +207,13 @@ class Refusals:
         return None
 
     def _left_out(self, names: list[str]) -> Refusal | None:
-        return next(filter(None, (each.left_out(names) for each in self._explainers)), None)
+        for explainer in self._explainers:
+            if refusal := explainer.left_out(names):
+                return refusal
+        for name in names:
+            if error := self._deleted.why_missing(name):
+                return Refusal(name, error.slug, error.message, error.hint)
+        return None
 
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
         if damaged := await asyncio.to_thread(self._damaged, requests):

@@ -20,34 +20,27 @@ if TYPE_CHECKING:
     from dpip.node.service import Service
 
 
-class Status:
-    """Answers `/healthz` and `/readyz`."""
+async def answer_health(core: NodeCore, services: Sequence[Service], request: Request) -> Response:
+    """Answer that the node runs, with statistics. Only the owner sees upstream's URL."""
+    for_owner = is_owner(core.owner, request)
+    body = {
+        "status": "ok",
+        "name": core.settings.name,
+        "version": __version__,
+        "offline": core.settings.offline,
+        "without_upstream": core.index.upstream.health.is_absent,
+        "savings": asdict(core.traffic.summary(time.time())),
+    }
+    for service in services:
+        body |= service.health(for_owner=for_owner)
+    if core.access.readers.is_allowed(request):
+        body["readers_only"] = core.index.is_restricted()
+    if for_owner:
+        body["upstream"] = core.index.upstream.url
+    return uncached_json(body)
 
-    def __init__(self, core: NodeCore, services: Sequence[Service]) -> None:
-        self._core = core
-        self._services = services
 
-    async def health(self, request: Request) -> Response:
-        """Answer that the node runs, with statistics. Only the owner sees upstream's URL."""
-        core = self._core
-        for_owner = is_owner(core.owner, request)
-        body = {
-            "status": "ok",
-            "name": core.settings.name,
-            "version": __version__,
-            "offline": core.settings.offline,
-            "without_upstream": core.index.upstream.health.is_absent,
-            "savings": asdict(core.traffic.summary(time.time())),
-        }
-        for service in self._services:
-            body |= service.health(for_owner=for_owner)
-        if core.access.readers.is_allowed(request):
-            body["readers_only"] = core.index.is_restricted()
-        if for_owner:
-            body["upstream"] = core.index.upstream.url
-        return uncached_json(body)
-
-    async def ready(self, request: Request) -> Response:
-        """Answer 200 if the node is ready, else 503 with its problems."""
-        found = await self._core.readiness.describe(detailed=is_owner(self._core.owner, request))
-        return uncached_json(found, 200 if found["status"] == "ok" else 503)
+async def answer_ready(core: NodeCore, request: Request) -> Response:
+    """Answer 200 if the node is ready, else 503 with its problems."""
+    found = await core.readiness.describe(detailed=is_owner(core.owner, request))
+    return uncached_json(found, 200 if found["status"] == "ok" else 503)

@@ -1,7 +1,7 @@
 """Handlers that answer package tools as an index does. Importing them loads Starlette.
 
     /simple/      PageResponses          /legacy/      UploadServer
-    /files/       FileServer             /integrity/   ProvenanceResponses
+    /files/       FileServer             /integrity/   provenance_of_download, provenance_of_upload
     /pypi/        JsonResponses
 
 They know neither routes nor access control, nor where packages are kept: pages come from a
@@ -16,8 +16,8 @@ from dpip.simple.server.file_responses import (
     file_chunks,
 )
 from dpip.simple.server.file_server import FileServer
-from dpip.simple.server.integrity import ProvenanceResponses
-from dpip.simple.server.legacy_json import JsonResponses, NoVulnerabilityData, ReadMetadata
+from dpip.simple.server.integrity import provenance_of_download, provenance_of_upload
+from dpip.simple.server.legacy_json import JsonResponses, NoVulnerabilityData
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import (
@@ -47,8 +47,6 @@ __all__ = [
     "NoVulnerabilityData",
     "PageFormat",
     "PageResponses",
-    "ProvenanceResponses",
-    "ReadMetadata",
     "RenderedPages",
     "RequestedFile",
     "ServeFile",
@@ -60,6 +58,8 @@ __all__ = [
     "naming_outage",
     "page_request",
     "project_of_placeholder",
+    "provenance_of_download",
+    "provenance_of_upload",
     "redirect_to_normalized",
     "redirect_to_root",
     "render_with_placeholders",

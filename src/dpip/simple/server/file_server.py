@@ -111,6 +111,7 @@ class FileServer:
         except UpstreamUnavailable:
             # During an outage, installers are offered only the files that can be served. Tools
             # that lock are offered all files of a release, and may ask for the metadata of any.
+            # No archive can stand in for another.
             if not (file.is_metadata and locks_all_files(request)):
                 raise
             if (wheel := await self._other_wheel(file.archive_name)) is None:

@@ -26,33 +26,21 @@ if TYPE_CHECKING:
 MEDIA_TYPE = "application/vnd.pypi.integrity.v1+json"
 
 
-class ProvenanceResponses:
-    """Answers requests for provenance.
+async def provenance_of_download(
+    find: Callable[[str, str], Awaitable[bytes]], _request: Request, file: RequestedFile
+) -> Response:
+    """Answer for a file of another index. `find` returns its provenance by key and name."""
+    if not is_file_key(file.key):
+        raise FileNotFound(f"no provenance for {file.filename[:200]!r}")
+    return Response(await find(file.key, file.filename), media_type=MEDIA_TYPE)
 
-    `find` returns an uploaded file's attestations as a JSON list, or None. `find_stored` returns
-    the provenance object of another file by its key, or raises the errors of a FileSource.
-    """
 
-    def __init__(
-        self, find: Callable[[str], str | None], find_stored: Callable[[str, str], Awaitable[bytes]]
-    ) -> None:
-        self._find = find
-        self._find_stored = find_stored
-
-    async def of_download(self, _request: Request, file: RequestedFile) -> Response:
-        """Return the provenance of a file from another index."""
-        if not is_file_key(file.key):
-            raise FileNotFound(f"no provenance for {file.filename[:200]!r}")
-        return Response(await self._find_stored(file.key, file.filename), media_type=MEDIA_TYPE)
-
-    async def of_upload(self, _request: Request, filename: str) -> Response:
-        """Return the provenance of an uploaded file."""
-        attestations = self._find(filename)
-        if attestations is None:
-            raise FileNotFound(f"no provenance for {filename[:200]!r}")
-        bundle = {
-            "publisher": {"kind": "upload"},
-            "attestations": msgspec.json.decode(attestations),
-        }
-        body = msgspec.json.encode({"version": 1, "attestation_bundles": [bundle]})
-        return Response(body, media_type=MEDIA_TYPE)
+async def provenance_of_upload(
+    find: Callable[[str], str | None], _request: Request, filename: str
+) -> Response:
+    """Answer for an uploaded file. `find` returns its attestations as a JSON list, or None."""
+    if (attestations := find(filename)) is None:
+        raise FileNotFound(f"no provenance for {filename[:200]!r}")
+    bundle = {"publisher": {"kind": "upload"}, "attestations": msgspec.json.decode(attestations)}
+    body = msgspec.json.encode({"version": 1, "attestation_bundles": [bundle]})
+    return Response(body, media_type=MEDIA_TYPE)
