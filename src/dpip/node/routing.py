@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 from starlette import routing
@@ -52,23 +53,26 @@ def router(
 
 
 def _handler(route: Route, protect: Protect) -> Handler:
-    def build(view: View) -> Endpoint:
-        endpoint = route.build(view)
-
-        # Starlette would check the method before the access rule. Its 405 would then tell
-        # strangers of a path that does not exist for them.
-        async def checking_method(request: Request, *args: Any, **parameters: str) -> Response:
-            if route.methods is not None:
-                require_method(request, route.methods)
-            return await endpoint(request, *args, **parameters)
-
-        return checking_method
-
-    protected = protect(route.access, build)
+    protected = protect(route.access, partial(_built_later, route))
 
     async def answer(request: Request) -> Response:
         parameters = {name: text for name, text in request.path_params.items() if name != "_"}
         return await protected(request, **parameters)
+
+    return answer
+
+
+def _built_later(route: Route, view: View) -> Endpoint:
+    """Return a handler that is built at its first request. Most nodes never need some of them."""
+    built = cache(partial(route.build, view))
+
+    async def answer(request: Request, *args: Any, **parameters: str) -> Response:
+        endpoint = built()
+        # Starlette would check the method before the access rule. Its 405 would then tell
+        # strangers of a path that does not exist for them.
+        if route.methods is not None:
+            require_method(request, route.methods)
+        return await endpoint(request, *args, **parameters)
 
     return answer
 

@@ -17,6 +17,7 @@ mirrors are changed by whoever may write the home's files.
 
 from __future__ import annotations
 
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -138,10 +139,10 @@ class Readers:
         has_session: Callable[[Request], bool] = lambda _: False,
     ) -> None:
         """Raises UsageError for an invalid network."""
-        self._networks = parse_networks(networks)
+        is_near = partial(is_inside, networks=parse_networks(networks))
+        self._is_near = lru_cache(_MAX_ADDRESSES)(is_near)
         self._grants = grants
         self._has_session = has_session
-        self._addresses: dict[str, bool] = {}
 
     def is_allowed(self, request: Request) -> bool:
         """Return whether a request comes from a reader."""
@@ -164,14 +165,6 @@ class Readers:
         """Return whether the login of a request is a valid token, wherever it comes from."""
         secret = token_from_header(header(request, b"authorization") or "")
         return secret is not None and self._grants(secret)
-
-    def _is_near(self, address: str) -> bool:
-        found = self._addresses.get(address)
-        if found is None:
-            if len(self._addresses) >= _MAX_ADDRESSES:
-                self._addresses.clear()
-            found = self._addresses[address] = is_inside(address, self._networks)
-        return found
 
 
 def _is_proxied(request: Request) -> bool:

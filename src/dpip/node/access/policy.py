@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import checked_throughout
-from dpip.node.access.private_packages import BlockAccessControl, PublicPages, without_sharing
+from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -137,7 +137,7 @@ class Policy:
         return checked
 
     def protect(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
-        """Return a handler under an access rule. It is built at its first request."""
+        """Return a handler under an access rule. `build` is called for each view."""
         endpoint = self._protect(access, build)
 
         async def protected(request: Request, *args: Any, **parameters: str) -> Response:
@@ -149,7 +149,7 @@ class Policy:
         return protected
 
     def _protect(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
-        full, public = _built_later(build, self.readers), _built_later(build, self.everybody)
+        full, public = build(self.readers), build(self.everybody)
         readers = self._access.readers
 
         async def by_caller(request: Request, *args: Any, **parameters: str) -> Response:
@@ -174,8 +174,7 @@ class Policy:
             case Access.FILES:
                 return partial(self._access.file, self._rules.guard_files(OWN_INDEX, by_caller))
             case Access.BLOCKS:
-                blocks = BlockAccessControl(self._access, full=full, public=public).answer
-                return self._rules.guard_gateway(blocks)
+                return self._rules.guard_gateway(partial(self._access.blocks, full, public))
             case Access.ADMIN:
                 return for_admin
 
@@ -204,13 +203,3 @@ class Policy:
 def nothing_at(request: Request) -> FileNotFound:
     """Return the error for a path that does not exist, or that must look so to the caller."""
     return FileNotFound(f"there is nothing at {request['path'][:200]!r}")
-
-
-def _built_later(build: Callable[[View], Endpoint], view: View) -> Endpoint:
-    """Return a handler that is built at its first request. Most nodes never need some of them."""
-    built = cache(partial(build, view))
-
-    async def answer(request: Request, *args: Any, **parameters: str) -> Response:
-        return await built()(request, *args, **parameters)
-
-    return answer

@@ -112,25 +112,15 @@ class PackageAccess:
         if is_hidden:
             raise FileNotFound(f"no page lists a file {filename!r} with that hash")
 
-
-class BlockAccessControl:
-    """Serves readers by a handler over all blocks, others by one over the public blocks."""
-
-    def __init__(self, access: PackageAccess, *, full: Handler, public: Handler) -> None:
-        self._access = access
-        self._private_files = access.index.private_files
-        self._full = full
-        self._public = public
-
-    async def answer(self, request: Request) -> Response:
-        """Answer one request."""
+    async def blocks(self, full: Handler, public: Handler, request: Request) -> Response:
+        """Serve readers by a handler over all blocks, others by one over the public blocks."""
         if not self._private_files:
-            return await self._full(request)
+            return await full(request)
         await asyncio.to_thread(self._private_files.scan_blocks)
-        if not self._access.readers.is_allowed(request):
-            return await self._public(request)
+        if not self.readers.is_allowed(request):
+            return await public(request)
         is_public = await asyncio.to_thread(self._leads_to_public, request["path"])
-        response = await self._full(request)
+        response = await full(request)
         return response if is_public else without_sharing(response)
 
     def _leads_to_public(self, path: str) -> bool:
@@ -144,7 +134,7 @@ class BlockAccessControl:
             return True
         # An identity CID holds its content. With another codec that could link to private blocks.
         is_whole = cid.codec == RAW and inline(cid) is not None
-        return is_whole or self._access.public_blocks.has(cid)
+        return is_whole or self.public_blocks.has(cid)
 
 
 # Access to private projects: readers see them, for everybody else they do not exist.
