@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import time
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 from cachetools import LRUCache
@@ -37,7 +37,6 @@ once, and a handshake for each of their pages would take longer than the pages t
 MAX_HOSTS = 256
 MAX_COOKIES = 1000
 _HINT = "stored packages can still be installed; check the network"
-Client = TypeVar("Client", bound=IndexClient)
 
 
 @dataclass(slots=True)
@@ -97,7 +96,7 @@ class ToolConnections:
 
         Raises IndexFailure for those, and the errors of `IndexClient`.
         """
-        client = self._client(request, IndexClient, {"Accept": request.accept})
+        client = self.client(request, accept=request.accept)
         with self.health(request).noting():
             await self.health(request).fail_if_absent()
             response = await client.page_response(request.url, known, follow=False)
@@ -111,34 +110,25 @@ class ToolConnections:
             response, accepts_json=request.accepts_json, has_login=self.is_logged_in(request)
         )
 
-    def files(self, request: ToolRequest) -> IndexClient:
-        """Return a client for files with the login and the connection settings of a tool."""
-        client = self._client(request, _ToolFiles, {})
-        client.health, client.requested = self.health(request), request.url
-        return client
-
     async def aclose(self) -> None:
         """Close all connections."""
         await asyncio.gather(*self._closing, *(host.pool.aclose() for host in self._hosts.values()))
 
-    def _client(self, request: ToolRequest, kind: type[Client], headers: dict[str, str]) -> Client:
+    def client(self, request: ToolRequest, *, accept: str = "") -> IndexClient:
+        """Return a client with the login and the connection settings of a tool."""
+        host, headers = self._host(request), {"Accept": accept} if accept else {}
         if agent := header(request.http, b"user-agent"):
             headers["User-Agent"] = agent
         transport = AsyncTransport(
             request.url,
             request.context.connection,
             timeout=max(self._settings.upstream_timeout, request.context.timeout),
-            pool=self._host(request).pool,
+            pool=host.pool,
             login=FixedLogin(request.url, request.authorization),
             headers=headers,
             cookie=request.cookie,
         )
-        return kind(
-            request.url,
-            transport=transport,
-            max_page_size=self._settings.page_size_limit,
-            retry_pause=self._settings.timeouts.index_retry,
-        )
+        return _ToolIndexClient(request.url, transport, host.health, self._settings)
 
     def _host(self, request: ToolRequest) -> _Host:
         key = origin(request.url), request.context.connection
@@ -170,12 +160,17 @@ def _cookie_key(request: ToolRequest, cookie: str) -> int:
     return hash((origin(request.url), request.identity(request.url), cookie.strip()))
 
 
-class _ToolFiles(IndexClient):
-    """Fails with an error that tools do not retry if the host has not responded for a while."""
+class _ToolIndexClient(IndexClient):
+    """For a file whose host has been silent for a while, raises an error that no tool retries."""
 
-    health: HostHealth
-    requested: str
-    """The tool's URL. Its query may be a newer signature or a token, so it is never stored."""
+    def __init__(
+        self, url: str, transport: AsyncTransport, health: HostHealth, settings: Settings
+    ) -> None:
+        size, pause = settings.page_size_limit, settings.timeouts.index_retry
+        super().__init__(url, transport=transport, max_page_size=size, retry_pause=pause)
+        self.health = health
+        self.requested = url
+        """The tool's URL. Its query may be a newer signature or a token, so it is never stored."""
 
     def _as_requested(self, url: str) -> str:
         path, mark, query = self.requested.partition("?")

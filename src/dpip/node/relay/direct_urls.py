@@ -81,7 +81,7 @@ class DirectUrls:
 
     async def _is_unchanged(self, request: ToolRequest, known: Validators) -> bool:
         with self._connections.health(request).noting():
-            return await self._connections.files(request).is_unchanged(request.url, known)
+            return await self._connections.client(request).is_unchanged(request.url, known)
 
     async def limit_caching(self, request: ToolRequest, response: Response) -> None:
         """Keep the tool from taking a file for that of its URL without asking again."""

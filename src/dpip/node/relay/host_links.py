@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.node.default_indexes import DefaultIndexes
+    from dpip.node.index import StandInFiles
     from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
 
@@ -63,6 +64,8 @@ class HostRequest:
     """The host and the path of a page or a file. Empty for the JSON API: its links are absolute."""
     is_owner: bool
     is_reader: bool
+    stand_in: StandInFiles | None = None
+    """The only files that the host has, if snapshots answer for it."""
 
     @cached_property
     def context(self) -> RelayContext | None:
@@ -76,6 +79,11 @@ class HostRequest:
     def started(self) -> float | None:
         """When the install began that the request belongs to, if it is a single one."""
         return self.context.started if self.context else None
+
+    @property
+    def may_ask_host(self) -> bool:
+        """Whether a proxy has sent the request, and can ask the host itself."""
+        return self.context is not None and self.stand_in is None
 
     @property
     def agent(self) -> str:

@@ -67,8 +67,6 @@ class HostPaths:
 
     `view` has the pages that the callers may see. Requests for files are handed to `serve_file`,
     unless `PublicIndexFiles` finds them without a page.
-
-    The methods take a `stand_in` if snapshots answer for the host: it then has only their files.
     """
 
     def __init__(self, core: NodeCore, view: View, serve_file: ServeFile) -> None:
@@ -90,7 +88,8 @@ class HostPaths:
     ) -> Response:
         """Return what a host has at a location, such as "host/simple/flask/".
 
-        Raises NotForPackages to leave a request to the host.
+        With a `stand_in`, snapshots answer for the host: it then has only their files. Raises
+        NotForPackages to leave a request to the host.
         """
         if http.get(CROSS_SITE):
             raise FileNotFound("this is not for web pages")
@@ -103,7 +102,7 @@ class HostPaths:
         if (written := self._defaults.project_in(location)) is not None:
             if (redirect := redirect_to_normalized(http, written)) is not None:
                 return redirect
-            request, name = self._request(http, location), written.removesuffix("/")
+            request, name = self.request(http, location, stand_in), written.removesuffix("/")
             pages = self._pages
             if self.has_uploads_for(http, location, name):
                 # For `six==1.0` with hashes, uv would choose 1.0+acme1 and then refuse its hash.
@@ -111,29 +110,34 @@ class HostPaths:
                 is_uv = request.agent.startswith("uv/")
                 pages = ExtendedPages(pages, self._index.routes, only_if_pinned=is_uv)
             page = await pages.get(page_request(http, name, request.started))
-            return await self.respond(http, location, page, stand_in)
+            return await self.respond(request, page)
         if found := JSON_API.fullmatch(location):
             version = found["version"] or ""
             page = await self._json.read(http, found["name"], version)
-            links = await self._links_of(self._request(http, ""), page, stand_in)
+            links = await self._links_of(self.request(http, "", stand_in), page)
             return with_notes(await self._json.respond(http, page, links.urls, version), page)
         if stand_in is None and (response := await self._public_files.answer(http, location)):
             return response
-        key = await self.key_of(http, location, stand_in)
+        key = await self.key_of(self.request(http, location, stand_in))
         return await self.serve_file(http, key, location.rpartition("/")[2])
+
+    def request(
+        self, http: Request, location: str, stand_in: StandInFiles | None = None
+    ) -> HostRequest:
+        """Return a request with what its caller may see."""
+        is_owner = has_token(self._core.owner, http)
+        return HostRequest(http, location, is_owner, self.is_reader, stand_in)
 
     def has_uploads_for(self, http: Request, location: str, name: str) -> bool:
         """Return whether a project is extended, and the client of a request gets its uploads."""
-        return self._index.routes().extends(name) and self._request(http, location).takes_uploads
+        return self._index.routes().extends(name) and self.request(http, location).takes_uploads
 
-    async def respond(
-        self, http: Request, location: str, page: Page, stand_in: StandInFiles | None = None
-    ) -> Response:
+    async def respond(self, request: HostRequest, page: Page) -> Response:
         """Return a page with the links that the caller needs."""
-        request = self._request(http, location)
+        http, location, stand_in = request.http, request.location, request.stand_in
         if stand_in is not None:
             page = page.filtered(lambda project: _with_only(project, stand_in), stand_in)
-        links = await self._links_of(request, page, stand_in)
+        links = await self._links_of(request, page)
         rendered = await asyncio.to_thread(self._render, request, page, links)
         # The proxy would tell the user of an outage. `with_notes` says what has happened instead.
         is_stale = page.is_stale and not (page.is_newer_than_index and request.context)
@@ -148,11 +152,10 @@ class HostPaths:
             response.headers["cache-control"] = "no-store"
         return with_notes(response, page)
 
-    async def key_of(
-        self, http: Request, location: str, stand_in: StandInFiles | None = None
-    ) -> str:
-        """Return the key under which the node has the file that a host has at `location`."""
-        request, filename = self._request(http, location), location.rpartition("/")[2]
+    async def key_of(self, request: HostRequest) -> str:
+        """Return the key under which the node has the file of a request."""
+        http, location = request.http, request.location
+        filename = location.rpartition("/")[2]
         name = project_from_filename(filename.removesuffix(METADATA_SUFFIX))
         if name is None:
             raise NotForPackages(f"{location[:200]!r} is no package")
@@ -162,20 +165,20 @@ class HostPaths:
             for upload in self._catalog.files_named(uploads_of(name), archive, listed=True):
                 if f"/files/{upload.key}/" in location:
                     return upload.key
-        record = None if self._index.is_private(name) else self._find(request, name, stand_in)
+        record = None if self._index.is_private(name) else self._find(request, name)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
         attempts = [Freshness.RECENT, Freshness.CONFIRMED]
         for freshness in [Freshness.STORED] if freshness_of(http) is Freshness.STORED else attempts:
             if record is None:
                 with contextlib.suppress(ProjectNotFound):
                     await self._pages.get(PageRequest(name, freshness))
-                    record = self._find(request, name, stand_in)
+                    record = self._find(request, name)
         if record is None:
             # No page lists it, but its release may be blocked.
             await self._core.rules.check_file("", filename.removesuffix(METADATA_SUFFIX))
             if FOLLOWED_FILES in location:
                 raise NotFollowed(f"{filename!r} is from an index that is not followed here")
-            self._pass_on(request, name, stand_in)
+            self._pass_on(request, name)
             raise FileNotFound(f"no page lists a file {filename!r}")
         return record.key
 
@@ -188,12 +191,7 @@ class HostPaths:
         folder = f"{relative_prefix(request.http)}{public.files}/packages/"
         return render_with_placeholders(page, tool, links.urls, folder)
 
-    def _request(self, http: Request, location: str) -> HostRequest:
-        return HostRequest(http, location, has_token(self._core.owner, http), self.is_reader)
-
-    def _find(
-        self, request: HostRequest, name: str, stand_in: StandInFiles | None
-    ) -> FileRecord | None:
+    def _find(self, request: HostRequest, name: str) -> FileRecord | None:
         """Return the file at a location; if none is there, that with the same name.
 
         A mirror has other URLs than the public index, which a lock file names. On other hosts, a
@@ -203,8 +201,8 @@ class HostPaths:
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
         found = self._catalog.files_named(name, filename, listed=self._index.is_private(name))
-        if stand_in is not None:
-            found = [one for one in found if (one.filename, one.sha256) in stand_in]
+        if request.stand_in is not None:
+            found = [one for one in found if (one.filename, one.sha256) in request.stand_in]
         if FOLLOWED_FILES in location:
             return next((one for one in found if f"{FOLLOWED_FILES}{one.key}/" in location), None)
         same = [record for record in found if unquote(location_of(record.url)) == location]
@@ -214,16 +212,16 @@ class HostPaths:
             # A lock file has the public URL, and upstream is a mirror with URLs of its own.
             self._defaults.is_at_public_index(location)
             # Without a proxy, as for plain uv, the request cannot be left to the host.
-            or not _may_ask_host(request, stand_in)
+            or not request.may_ask_host
             # A private name has one source, whichever host the link names.
             or self._index.is_private(name)
         )
         return found[0] if found and is_name_enough else None
 
-    def _pass_on(self, request: HostRequest, name: str, stand_in: StandInFiles | None) -> None:
+    def _pass_on(self, request: HostRequest, name: str) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""
         core, index = self._core, self._index
-        if core.settings.offline or not (self.is_reader and _may_ask_host(request, stand_in)):
+        if core.settings.offline or not (self.is_reader and request.may_ask_host):
             return
         # A rule that hides a file also holds for its host.
         if core.rules.has_any or any(layer.hides_files for layer in index.layers):
@@ -239,9 +237,7 @@ class HostPaths:
         await core.access.require_visible(key, filename, is_reader=self.is_reader)
         return await core.files.metadata(key, filename)
 
-    async def _links_of(
-        self, request: HostRequest, page: Page, stand_in: StandInFiles | None
-    ) -> Links:
+    async def _links_of(self, request: HostRequest, page: Page) -> Links:
         is_private = self._index.is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
         if is_private or (request.agent.startswith("uv/") and self._defaults.public is None):
@@ -253,13 +249,8 @@ class HostPaths:
                 lambda: self._links.with_uploads(request, page.content.project, links)
             )
         if links.are_wrong_for_lock:
-            self._pass_on(request, page.name, stand_in)
+            self._pass_on(request, page.name)
         return links
-
-
-def _may_ask_host(request: HostRequest, stand_in: StandInFiles | None) -> bool:
-    """Return whether a proxy has sent a request, and can ask the host itself."""
-    return request.context is not None and stand_in is None
 
 
 def _with_only(project: Project, files: StandInFiles) -> Project:

@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
     from starlette.responses import Response
 
-    from dpip.cache.pages.nearest import NearestPages
     from dpip.node.core import NodeCore
+    from dpip.node.default_indexes import DefaultIndexes
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.simple.client import Fetched
@@ -70,34 +70,39 @@ class LinkPageAddress(PageAddress):
 
 
 class ToolClient(PageClient):
-    """Sends the request of a tool. `nearest` is set if that is the same as the node's own."""
+    """Sends the request of a tool. `is_own`: it is the same as the node's own."""
 
     is_tool = True
 
     def __init__(
         self,
+        core: NodeCore,
+        connections: ToolConnections,
         request: ToolRequest,
         address: PageAddress,
-        connections: ToolConnections,
-        policy: FreshnessPolicy,
         *,
-        nearest: NearestPages | None,
-        is_known_index: bool,
-        denies_unknown_names: bool,
+        is_own: bool,
     ) -> None:
+        settings, has_login = core.settings, connections.is_logged_in(request)
+        policy = FreshnessPolicy.for_tool(
+            settings.page_max_age, has_login=has_login, offline=settings.offline
+        )
         super().__init__(policy, connections.health(request), address.root)
-        self._request = request
+        self.request, self.address = request, address
         self._connections = connections
-        self._nearest = nearest
-        self._is_known_index = is_known_index
-        self._denies_unknown_names = denies_unknown_names
+        self._nearest = core.pages.nearest if is_own else None
+        self._is_known_index = address.root in _known_indexes(core.defaults, request)
         self._is_usual_url = request.url == address.url
-        self._is_for_links = address.name == LINKS
+        # A public index has no login that could expire, so its 403 is that of an object store for a
+        # missing page. Upstream's counts only if it is known for that: others read its pages.
+        is_listed = not is_own and core.defaults.public_hosts.lists(address.url)
+        is_public = is_listed or address.url.startswith(DENIES_UNKNOWN_NAMES)
+        self._denies_unknown_names = is_public and not has_login
 
     @property
     def key(self) -> Hashable:
         """All that is sent to the host and may change its answer."""
-        request = self._request
+        request = self.request
         login = request.authorization, request.cookie, request.context.connection
         return request.url, request.accept, login
 
@@ -105,18 +110,18 @@ class ToolClient(PageClient):
         """Return a page that is not decoded. Raises IndexRefusal and IndexFailure, too."""
         if self._nearest is None:
             return await self._ask(name, known)
-        takes_copy = self._is_usual_url and self._request.accepts_json
+        takes_copy = self._is_usual_url and self.request.accepts_json
         return await self._nearest.fetch_with(self._ask, name, known, takes_copy=takes_copy)
 
     async def _ask(self, name: str, known: Validators | None) -> Fetched:
-        response = await self._connections.page(self._request, known)
+        response = await self._connections.page(self.request, known)
         if response.status != 200 and not (response.status == 304 and known):
             raise IndexRefusal(name, response, denies_unknown_names=self._denies_unknown_names)
         return received(response, known, self.index_url)
 
     def can_use(self, stored: PageContent) -> bool:
         """Return whether a page has come in the same format, and with or without a login alike."""
-        request, response = self._request, stored.response
+        request, response = self.request, stored.response
         if response is None or not self._is_usual_url or response.url != request.url:
             return False
         is_same_format = response.accepts_json == request.accepts_json
@@ -124,9 +129,9 @@ class ToolClient(PageClient):
 
     def may_store(self, response: PageResponse) -> bool:
         """Return whether a response is from the usual URL, and has no password in its links."""
-        if self._is_for_links and not is_storable(response):
+        if self.address.name == LINKS and not is_storable(response):
             return False
-        return self._is_usual_url and not self._request.has_password_in(response)
+        return self._is_usual_url and not self.request.has_password_in(response)
 
     def is_page(self, fetched: Fetched) -> bool:
         """Return whether a response is from a known index, or looks like a project page."""
@@ -139,7 +144,7 @@ class RelayedPages:
     """Gets pages for tools."""
 
     def __init__(self, core: NodeCore, connections: ToolConnections) -> None:
-        self._settings = core.settings
+        self._core = core
         self._index = core.index
         self._pages = core.pages
         self._rules = core.rules
@@ -152,7 +157,7 @@ class RelayedPages:
         path = request.url.partition("?")[0]
         parent, _, last = path.removesuffix("/").rpartition("/")
         root, name = index_root(parent), unquote(last)
-        known = self._known_indexes(request)
+        known = _known_indexes(self._defaults, request)
         # `--find-links` may also name a page of an index, which the rules of its project apply to.
         if request.url in request.context.link_pages and root not in known:
             is_guarded = parent.endswith("/simple") and self._rules.has_any
@@ -182,7 +187,7 @@ class RelayedPages:
             raise NotForPackages("only complete pages are cached")
         has_rules, client = self._has_rules(request, address), self._client(request, address)
         try:
-            page = await self._filtered(request, address, client)
+            page = await self._filtered(client)
         except IndexRefusal as refusal:
             if request.has_password_in(refusal.response):
                 raise NotForPackages("a redirect with a password is not cached") from None
@@ -216,9 +221,7 @@ class RelayedPages:
     async def filtered(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a page as anybody may see it. Raises IndexRefusal and as `PageCache` does."""
         await self._rules.wait_until_loaded()
-        return await self._filtered(
-            request, address, self._client(request, address), is_anonymous=True
-        )
+        return await self._filtered(self._client(request, address), is_anonymous=True)
 
     async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a current page for the request of a file, before any filter.
@@ -231,14 +234,14 @@ class RelayedPages:
         freshness = Freshness.STORED if request.wants_stored else Freshness.CONFIRMED
         wanted = PageRequest(address.name, freshness, confirmed_since=request.context.started)
         async with self._connections.turn_for_lookup(request):
-            return await self._get(request, address, wanted, client)
+            return await self._get(client, wanted)
 
     def lists(self, request: ToolRequest, address: PageAddress, *, if_current: bool) -> bool:
         """Return whether a stored page has the hash that a command gives for a file."""
         index_url = self._index_url(request.for_page(address.url), address)
         catalog = self._pages.upstream.catalog.for_index(index_url)
         age = time.time() - catalog.confirmed_at(address.name)
-        if if_current and age >= self._settings.page_max_age:
+        if if_current and age >= self._core.settings.page_max_age:
             return False
         return catalog.lists(address.name, request.context.sha256)
 
@@ -266,24 +269,17 @@ class RelayedPages:
         # Rules judge a file by its page, or by how that has changed.
         return not self._has_rules(request, address)
 
-    async def _filtered(
-        self,
-        request: ToolRequest,
-        address: PageAddress,
-        client: ToolClient,
-        *,
-        is_anonymous: bool = False,
-    ) -> Page:
+    async def _filtered(self, client: ToolClient, *, is_anonymous: bool = False) -> Page:
+        request, address = client.request, client.address
         wanted = page_request(request.http, address.name, request.context.started)
         wanted = replace(wanted, is_anonymous=is_anonymous)
-        getting = self._get(request, address, wanted, client)
+        getting = self._get(client, wanted)
         if address.name == LINKS:
             return await self.links.apply(await getting, wanted)
         return await self._pages.filter(getting, self._index_url(request, address), wanted)
 
-    async def _get(
-        self, request: ToolRequest, address: PageAddress, wanted: PageRequest, client: ToolClient
-    ) -> Page:
+    async def _get(self, client: ToolClient, wanted: PageRequest) -> Page:
+        request, address = client.request, client.address
         others = []
         if address.root == self._index.upstream.root:
             # Upstream has a cache for tools with another login, and one for the node's own.
@@ -296,24 +292,8 @@ class RelayedPages:
         return await cache.get(wanted, client, others)
 
     def _client(self, request: ToolRequest, address: PageAddress) -> ToolClient:
-        settings, is_own = self._settings, self._index_url(request, address) == OWN_INDEX
-        has_login = self._connections.is_logged_in(request)
-        policy = FreshnessPolicy.for_tool(
-            settings.page_max_age, has_login=has_login, offline=settings.offline
-        )
-        # A public index has no login that could expire, so its 403 is that of an object store for a
-        # missing page. Upstream's counts only if it is known for that: others read its pages.
-        is_listed = not is_own and self._defaults.public_hosts.lists(address.url)
-        is_public = is_listed or address.url.startswith(DENIES_UNKNOWN_NAMES)
-        return ToolClient(
-            request,
-            address,
-            self._connections,
-            policy,
-            nearest=self._pages.nearest if is_own else None,
-            is_known_index=address.root in self._known_indexes(request),
-            denies_unknown_names=is_public and not has_login,
-        )
+        is_own = self._index_url(request, address) == OWN_INDEX
+        return ToolClient(self._core, self._connections, request, address, is_own=is_own)
 
     def _index_url(self, request: ToolRequest, address: PageAddress) -> str:
         """Return under which index of the catalog a page is stored."""
@@ -328,5 +308,6 @@ class RelayedPages:
             return False
         return self._rules.concern(self._index_url(request, address), address.name)
 
-    def _known_indexes(self, request: ToolRequest) -> set[str]:
-        return {*request.context.indexes, *self._defaults.roots}
+
+def _known_indexes(defaults: DefaultIndexes, request: ToolRequest) -> set[str]:
+    return {*request.context.indexes, *defaults.roots}

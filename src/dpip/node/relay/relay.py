@@ -273,7 +273,7 @@ class Relay:
         page = await self._own_pages.get(page_request(http, address.name, request.context.started))
         if (response := unchanged_response(request, page)) is not None:
             return relayed_page(request, page, response)
-        return await self._own.respond(http, request.location, page)
+        return await self._own.respond(self._own.request(http, request.location), page)
 
     def _location_at_upstream(self, address: PageAddress) -> str:
         """Return where upstream has the page of the same project."""
@@ -296,7 +296,7 @@ class Relay:
         return not is_theirs and self._defaults.replaces_file(request.location)
 
     async def _own_file(self, request: ToolRequest) -> Response:
-        key = await self._own.key_of(request.http, request.location)
+        key = await self._own.key_of(self._own.request(request.http, request.location))
         try:
             return await self._own.serve_file(request.http, key, request.filename)
         except DpipError as error:
