@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import os
-from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -24,7 +24,6 @@ from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
 from dpip.store.bytecode import BytecodeStore
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import limit_of, maintain, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
@@ -55,6 +54,11 @@ def test_the_limit_suits_the_machine(
     assert limit_in_force(Settings(home=tmp_path, **settings), **disk) == limit * GB
 
 
+def catalog_with(totals: dict[str, int]) -> Any:
+    """Return a catalog that has only these totals, and no count of additions."""
+    return SimpleNamespace(read=lambda query: [] if "additions" in query else totals.items())
+
+
 @pytest.mark.parametrize("options", [{"host": "0.0.0.0"}, {"offline": True}])
 def test_a_large_store_survives_a_start_without_the_earlier_options(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
@@ -67,7 +71,7 @@ def test_a_large_store_survives_a_start_without_the_earlier_options(
         monkeypatch.setattr("shutil.disk_usage", lambda _: disk)
         totals = {"archives": 1, "archive_bytes": size * GB}
         settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0), **given)
-        maintenance = StoreMaintenance(settings, lambda: totals, lambda: 0)
+        maintenance = StoreMaintenance(settings, catalog_with(totals))
 
         async def run_round(limit: int) -> dict[str, int]:
             limits.append(limit)
@@ -132,14 +136,14 @@ def test_the_limit_is_that_of_the_disk_with_the_archives(
     (archives := tmp_path / "archives").mkdir()
     disks = {tmp_path: (20 * GB, 19 * GB, GB), archives: (1000 * GB, 0, 1000 * GB)}
     monkeypatch.setattr("shutil.disk_usage", disks.__getitem__)
-    use = StoreMaintenance(Settings(home=tmp_path), lambda: {"archive_bytes": 0}, lambda: 0).use()
+    use = StoreMaintenance(Settings(home=tmp_path), catalog_with({})).use()
     assert use.limit == 100 * GB
 
 
 @pytest.mark.process
 def test_bytecode_counts_the_same_before_and_after_a_round(tmp_path: Path) -> None:
     settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0))
-    maintenance = StoreMaintenance(settings, lambda: {"archives": 0, "archive_bytes": 0}, lambda: 0)
+    maintenance = StoreMaintenance(settings, catalog_with({}))
     BytecodeStore(tmp_path).put("a" * 64, "3.11", {"lamp.py": os.urandom(10**6)})
     assert maintenance.use().size == pytest.approx(10**6, rel=0.1)
     asyncio.run(maintenance.run_if_due())
@@ -151,7 +155,7 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
 ) -> None:
     totals, rounds = {"archives": 0, "archive_bytes": 0}, []
     settings = Settings(home=tmp_path, store_size=2 * GB, timeouts=patient(store_round=0))
-    maintenance = StoreMaintenance(settings, lambda: totals, lambda: 0)
+    maintenance = StoreMaintenance(settings, catalog_with(totals))
 
     async def run_round(limit: int) -> dict[str, int]:
         rounds.append(limit)
@@ -180,11 +184,8 @@ def test_a_round_follows_a_download_that_leaves_the_totals_as_they_were(
 
     with Databases(tmp_path) as databases:
         catalog = databases.catalog
-        maintenance = StoreMaintenance(
-            Settings(home=tmp_path, timeouts=patient(quiet_store=0)),
-            partial(totals, catalog),
-            partial(additions, catalog),
-        )
+        settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0))
+        maintenance = StoreMaintenance(settings, catalog)
         monkeypatch.setattr(maintenance, "_round", run_round)
         for downloads in (1, 2):
             catalog.drop_archive(record.sha256).result()

@@ -24,7 +24,6 @@ from dpip.node.pages import Pages
 from dpip.node.readiness import Readiness
 from dpip.node.rules import ReleaseRules
 from dpip.node.supervisor import Supervisor
-from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import may_rebuild, rebuild_archive
 from dpip.store.stores import save_index_url
 
@@ -106,6 +105,4 @@ class NodeCore:
 
         # Upkeep
         self.readiness = Readiness(settings, index, self.supervisor)
-        self.maintenance = StoreMaintenance(
-            settings, partial(totals, catalog), partial(additions, catalog)
-        )
+        self.maintenance = StoreMaintenance(settings, catalog)

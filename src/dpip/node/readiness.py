@@ -85,8 +85,10 @@ class Readiness:
         The disk is checked if the last check is older than `disk_age` seconds. That may block, so
         call this in a thread.
         """
-        found = (self._upstream(), self._disk_problem(disk_age), *self._routes())
-        return tuple(problem for problem in (*found, self._background()) if problem is not None)
+        if time.monotonic() - self._disk_at > disk_age:
+            self._disk, self._disk_at = disk_problem(self._settings.home), time.monotonic()
+        found = (self._upstream(), self._disk, self._routes(), self._background())
+        return tuple(problem for problem in found if problem is not None)
 
     async def log_changes(self) -> None:
         """Log new problems since the last call, and when all are solved."""
@@ -98,11 +100,6 @@ class Readiness:
                 log.warning("not ready: %s %s", problem.message, problem.detail)
         if before and not now:
             log.info("ready again")
-
-    def _disk_problem(self, age: float) -> Problem | None:
-        if time.monotonic() - self._disk_at > age:
-            self._disk, self._disk_at = disk_problem(self._settings.home), time.monotonic()
-        return self._disk
 
     def _upstream(self) -> Problem | None:
         health = self._index.upstream.health
@@ -116,12 +113,12 @@ class Readiness:
             failure.message,
         )
 
-    def _routes(self) -> tuple[Problem, ...]:
+    def _routes(self) -> Problem | None:
         try:
             self._index.routes()
         except DpipError as error:
-            return (Problem("routes", "The routing table cannot be read.", error.hint, str(error)),)
-        return ()
+            return Problem("routes", "The routing table cannot be read.", error.hint, str(error))
+        return None
 
     def _background(self) -> Problem | None:
         failing = self._supervisor.failing

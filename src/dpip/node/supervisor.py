@@ -63,16 +63,13 @@ class Task:
         self._longest_pause = longest_pause
         self._failures = 0
         self._running_since: float | None = None
-        self.failure: Failure | None = None
-        """The last failure, until the task works again."""
+        self._failure: Failure | None = None
 
     @property
-    def is_failing(self) -> bool:
-        """Whether the task failed and has not recovered yet."""
-        if self.failure is None or self._running_since is None:
-            return self.failure is not None
-        settled = SETTLED if self._every is None else SETTLED_ROUND
-        return time.monotonic() - self._running_since < settled
+    def failure(self) -> Failure | None:
+        """The last failure, until the task works again or has run for a while."""
+        since, settled = self._running_since, SETTLED if self._every is None else SETTLED_ROUND
+        return self._failure if since is None or time.monotonic() - since < settled else None
 
     async def run(self) -> None:
         """Run the task until it returns, forever if it is periodic; restart it after errors."""
@@ -82,31 +79,30 @@ class Task:
             began = self._running_since = time.monotonic()
             try:
                 await self._work()
-            except asyncio.CancelledError as error:
+            except (Exception, asyncio.CancelledError) as error:
+                # No failure may end other work. Something that the task has awaited may have been
+                # cancelled, and not the task itself.
                 current = asyncio.current_task()
-                if current is None or current.cancelling():
+                if isinstance(error, asyncio.CancelledError) and current and current.cancelling():
                     raise
-                # Something that the task awaited was cancelled, not the task itself.
                 self._failed(error, began)
-            except Exception as error:  # noqa: BLE001 - no failure may end other work
-                self._failed(error, began)
+                pause = restart_pause(self._failures, self._longest_pause)
             else:
-                self.failure, self._failures = None, 0
+                self._failure, self._failures = None, 0
                 if self._every is None:
                     return
-                await asyncio.sleep(aligned_pause(self._every, time.monotonic()))
-                continue
-            await asyncio.sleep(restart_pause(self._failures, self._longest_pause))
+                pause = aligned_pause(self._every, time.monotonic())
+            await asyncio.sleep(pause)
 
     def _failed(self, error: BaseException, began: float) -> None:
         lasted = time.monotonic() - began
         self._failures = 1 if lasted > self._longest_pause else self._failures + 1
         # An exception keeps objects of its traceback alive, such as open files.
-        self.failure = Failure(str(error) or type(error).__name__, getattr(error, "hint", ""))
+        self._failure = Failure(str(error) or type(error).__name__, getattr(error, "hint", ""))
         self._running_since = None
         # Only unexpected errors need a traceback.
         expected = isinstance(error, DpipError | IpfsError | KoiError | OSError)
-        log.error("%s: %s", self.name, self.failure.message, exc_info=None if expected else error)
+        log.error("%s: %s", self.name, self._failure.message, exc_info=None if expected else error)
 
 
 class Supervisor:
@@ -126,11 +122,8 @@ class Supervisor:
             for name, message in problems().items()
             if message
         }
-        return reported | {
-            name: task.failure
-            for name, task in list(self.tasks.items())
-            if task.failure is not None and task.is_failing
-        }
+        failures = {name: task.failure for name, task in list(self.tasks.items())}
+        return reported | {name: failure for name, failure in failures.items() if failure}
 
     def include(self, problems: Callable[[], Mapping[str, str]], hint: str = "") -> None:
         """Also report tasks that run elsewhere, such as in threads.

@@ -16,12 +16,12 @@ from dpip.base.errors import DpipError
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
 from dpip.store.bytecode import BytecodeStore
+from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import hot_size_of, splits_archives
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
     from dpip.settings import Settings
+    from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
 MAINTENANCE_INTERVAL = 1.0
@@ -53,20 +53,13 @@ class StoreUse:
 class StoreMaintenance:
     """Runs `dpip.node.maintenance.worker` in a separate process.
 
-    `totals` and `additions` return those of the catalog. A round is due when archives came or went
-    and then none for `Timeouts.quiet_store`, once after the start, and while the store is above its
-    limit.
+    A round is due when archives came or went and then none for `Timeouts.quiet_store`, once after
+    the start, and while the store is above its limit.
     """
 
-    def __init__(
-        self,
-        settings: Settings,
-        totals: Callable[[], Mapping[str, int]],
-        additions: Callable[[], int],
-    ) -> None:
+    def __init__(self, settings: Settings, catalog: Catalog) -> None:
         self._settings = settings
-        self._totals = totals
-        self._additions = additions
+        self._catalog = catalog
         self._seen, self._seen_at = (-1, -1), 0.0
         self._done, self._done_at = (-1, -1), time.monotonic()
         self._correction = 0
@@ -84,7 +77,8 @@ class StoreMaintenance:
     async def run_if_due(self) -> None:
         """Run a round if one is due; cancelling this ends the round. Raises DpipError."""
         # Their number alone stays the same if one goes and one comes.
-        now, archives = time.monotonic(), (self._totals()["archives"], self._additions())
+        archives = totals(self._catalog)["archives"], additions(self._catalog)
+        now = time.monotonic()
         if archives != self._seen:
             self._seen, self._seen_at = archives, now
         timeouts = self._settings.timeouts
@@ -94,7 +88,7 @@ class StoreMaintenance:
         use = await asyncio.to_thread(self.use)
         if is_quiet or 0 < use.limit < use.size:
             result = await self._round(use.limit)
-            self._correction = result["size"] - self._totals()["archive_bytes"]
+            self._correction = result["size"] - totals(self._catalog)["archive_bytes"]
             self._done, self._protected = archives, result["protected"]
             await asyncio.to_thread(self._note_size)
         self._done_at = time.monotonic()
@@ -102,7 +96,7 @@ class StoreMaintenance:
     def _size(self) -> int:
         # Installs write bytecode without telling the node, so it is measured each time.
         bytecode = BytecodeStore(self._settings.home).size()
-        return max(0, self._totals()["archive_bytes"] + self._correction) + bytecode
+        return max(0, totals(self._catalog)["archive_bytes"] + self._correction) + bytecode
 
     def _note_size(self) -> None:
         total, _ = self._disk()
