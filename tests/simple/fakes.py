@@ -6,6 +6,7 @@ import hashlib
 import itertools
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from dpip.simple.page import Page, PageRequest
 from dpip.simple.repository import ArrivingFile, FileNotFound, ProjectNotFound, WholeFile
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.simple.server.file_server import FileServer
-from dpip.simple.server.page_responses import PageResponses, RenderedPages, redirect_to_root
+from dpip.simple.server.page_responses import RenderedPages, redirect_to_root
 from dpip.store.catalog.page_values import DecodedPage
 
 _versions = itertools.count()
@@ -107,7 +108,7 @@ async def _arrive(chunks: list[bytes], error: Exception | None) -> AsyncIterator
 
 def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
     """Serve pages and files at the paths that a node has for them, without access control."""
-    page_responses = PageResponses(pages, RenderedPages())
+    page = partial(RenderedPages().answer, pages, with_placeholders=False)
     server = FileServer(get_page=pages.get, files=files)
 
     async def file(request: Request, key: str, filename: str) -> Response:
@@ -115,7 +116,7 @@ def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
 
     routes = [
         Route("/simple", GET, Access.ANYONE, lambda _: redirect_to_root),
-        Route("/simple/{name:rest}", GET, Access.ANYONE, lambda _: page_responses.answer),
+        Route("/simple/{name:rest}", GET, Access.ANYONE, lambda _: page),
         Route("/files/{key}/{filename:rest}", GET, Access.ANYONE, lambda _: file),
     ]
     no_view: Any = None

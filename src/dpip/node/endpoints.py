@@ -13,7 +13,7 @@ from dpip.base.handlers.requests import header
 from dpip.cache.files.hits import counting_hits
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_login
-from dpip.simple.server import FileServer, PageResponses, locks_all_files, provenance_of_download
+from dpip.simple.server import FileServer, locks_all_files, provenance_of_download
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -32,14 +32,14 @@ class PackageHandlers:
 
     def project_pages(self, view: View) -> Endpoint:
         """Build what answers `/simple/`."""
-        plain, extended = self._responses(view.pages), self._responses(self._with_uploads(view))
+        extended = self._with_uploads(view)
 
         async def answer(request: Request, name: str) -> Response:
             # uv writes down the index that it has asked. Other tools that lock may have this one
             # as a mirror, as poetry does with its plugin, and then name the public index.
             is_uv = (header(request, b"user-agent") or "").startswith("uv/")
-            pages = extended if is_uv or not locks_all_files(request) else plain
-            return await pages.answer(request, name)
+            pages = extended if is_uv or not locks_all_files(request) else view.pages
+            return await self.core.pages.rendered.answer(pages, request, name)
 
         return answer
 
@@ -47,10 +47,8 @@ class PackageHandlers:
         """Build what answers `/private/`."""
         if not view.is_reader:
             return require_login
-        return self._responses(PrivateIndex(self.core.pages, self.core.index.routes)).answer
-
-    def _responses(self, pages: PageSource) -> PageResponses:
-        return PageResponses(pages, self.core.pages.rendered, with_placeholders=True)
+        pages = self.core.pages
+        return partial(pages.rendered.answer, PrivateIndex(pages, self.core.index.routes))
 
     def _with_uploads(self, view: View) -> PageSource:
         return ExtendedPages(view.pages, self.core.index.routes) if view.is_reader else view.pages

@@ -37,10 +37,10 @@ from dpip.simple.routing import uploads_of
 from dpip.simple.server import (
     METADATA_SUFFIX,
     JsonResponses,
-    PageResponses,
     answer_for_placeholder,
     freshness_of,
     page_request,
+    page_response,
     project_of_placeholder,
     redirect_to_normalized,
     render_with_placeholders,
@@ -79,8 +79,6 @@ class HostPaths:
         self.serve_file = serve_file
         self._public_files = PublicIndexFiles(core)
         self._links = HostLinks(core.defaults, self._catalog)
-        # A page in a tool's cache would list files that an offline node cannot serve.
-        self._page_responses = PageResponses(view.pages, core.pages.rendered, max_age=0)
         self._json = JsonResponses(view.pages, self._metadata)
 
     async def answer(
@@ -141,7 +139,8 @@ class HostPaths:
         rendered = await asyncio.to_thread(self._render, request, page, links)
         # The proxy would tell the user of an outage. `with_notes` says what has happened instead.
         is_stale = page.is_stale and not (page.is_newer_than_index and request.context)
-        response = await self._page_responses.respond(http, rendered, is_stale=is_stale)
+        # A page in a tool's cache would list files that an offline node cannot serve.
+        response = await page_response(http, rendered, is_stale=is_stale, max_age=0)
         if links.has_followed_files:
             # The proxy warns the user of links below FOLLOWED_FILES.
             response.headers[FOLLOWED_PROJECT] = page.name

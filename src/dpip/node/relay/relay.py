@@ -45,7 +45,7 @@ from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import LOCKED_FILES
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server import PageResponses, naming_outage, page_request
+from dpip.simple.server import naming_outage, page_request
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import UNVERIFIED
 from dpip.store.catalog.url_contents import LINKS, release_name
@@ -221,8 +221,7 @@ class Relay:
         _, index, name = path.split("/", 2)
         is_private = index == "private"
         pages = PrivateIndex(own, routes, source) if is_private else ExtendedPages(own, routes)
-        responses = PageResponses(pages, own.rendered, with_placeholders=is_private)
-        return await responses.answer(http, name)
+        return await own.rendered.answer(pages, http, name, with_placeholders=is_private)
 
     async def _answer(self, request: ToolRequest) -> Response:
         name = project_from_filename(request.archive_name)

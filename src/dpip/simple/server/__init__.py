@@ -1,6 +1,6 @@
 """Handlers that answer package tools as an index does. Importing them loads Starlette.
 
-    /simple/      PageResponses          /legacy/      UploadServer
+    /simple/      RenderedPages          /legacy/      UploadServer
     /files/       FileServer             /integrity/   provenance_of_download, provenance_of_upload
     /pypi/        JsonResponses
 
@@ -22,11 +22,11 @@ from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import (
     STALE,
-    PageResponses,
     RenderedPages,
     freshness_of,
     naming_outage,
     page_request,
+    page_response,
     redirect_to_normalized,
     redirect_to_root,
 )
@@ -46,7 +46,6 @@ __all__ = [
     "JsonResponses",
     "NoVulnerabilityData",
     "PageFormat",
-    "PageResponses",
     "RenderedPages",
     "RequestedFile",
     "ServeFile",
@@ -57,6 +56,7 @@ __all__ = [
     "locks_all_files",
     "naming_outage",
     "page_request",
+    "page_response",
     "project_of_placeholder",
     "provenance_of_download",
     "provenance_of_upload",

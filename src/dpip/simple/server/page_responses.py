@@ -59,7 +59,7 @@ _CONTROL = re.compile(rb"[\x00-\x20\x7f]")
 
 
 class RenderedPages:
-    """The pages that were sent lately, with the node's own links."""
+    """Answers with pages that have the node's own links, and keeps those that were sent lately."""
 
     def __init__(self) -> None:
         self._pages: LRUCache[Hashable, RenderedPage] = LRUCache(MAX_RENDERED, _size)
@@ -74,87 +74,79 @@ class RenderedPages:
             rendered = self._pages[key] = await asyncio.to_thread(_render, page, tool)
         return rendered
 
+    async def answer(
+        self, pages: PageSource, request: Request, name: str, *, with_placeholders: bool = True
+    ) -> Response:
+        """Answer `/simple/<name>`, with the name as it is written, such as "Flask/", or empty.
+
+        `with_placeholders` is for tools that run without a command of dpip, see `placeholders.py`.
+        """
+        if not name:
+            return await _project_list(pages, request)
+        # The link of a placeholder is relative to its page.
+        if (project := project_of_placeholder(name)) is not None:
+            return await answer_for_placeholder(pages, project, name)
+        if (redirect := redirect_to_normalized(request, name)) is not None:
+            return redirect
+        page = await pages.get(page_request(request, name.removesuffix("/")))
+        tool = tool_for_placeholders(request, page) if with_placeholders else None
+        return await page_response(request, await self.get(page, tool), is_stale=page.is_stale)
+
 
 def _render(page: Page, tool: str | None) -> RenderedPage:
     return render_with_placeholders(page, tool) if tool else render(page.content.project)
 
 
-class PageResponses:
-    """Answers requests for pages. Clients may cache a page for `max_age` seconds.
+async def page_response(
+    request: Request, page: RenderedPage, *, is_stale: bool, max_age: int = PAGE_MAX_AGE
+) -> Response:
+    """Return a page in the format that the client prefers, or 304 if the client has it.
 
-    `with_placeholders` is for tools that run without a command of dpip, see `placeholders.py`.
+    Clients may cache it for `max_age` seconds.
     """
+    form, gzipped = _negotiate(request)
+    known = header(request, b"if-none-match")
+    etag = f'{page.etag[:-1]}-{_SUFFIX[form]}"'
+    if known and etag in known:
+        gzipped = False
+    elif form.is_json and not page.json_gzip and _is_local(request):
+        # Compressing takes longer than sending the page to this machine.
+        gzipped = False
+    if gzipped:
+        etag = f'{etag[:-1]}-gz"'
+    # With a page and a file from its cache, pip would install a release that is blocked by now.
+    # Older versions of pip ask each time by itself.
+    is_pip = (header(request, b"user-agent") or "").startswith("pip/")
+    caching = "no-cache" if is_stale else f"max-age={0 if is_pip else max_age}"
+    headers = {"etag": etag, "cache-control": caching} | _VARY
+    if page.last_serial is not None:
+        headers["x-pypi-last-serial"] = str(page.last_serial)
+    if is_stale:
+        headers |= STALE
+    if known is not None and is_not_modified(known, etag):
+        return Response(None, 304, headers)
+    if gzipped:
+        headers["content-encoding"] = "gzip"
+    headers |= {"content-type": form.value, **_NO_SNIFF}
+    return Response(await _body(page, form, gzipped), 200, headers)
 
-    def __init__(
-        self,
-        pages: PageSource,
-        rendered: RenderedPages,
-        *,
-        max_age: int = PAGE_MAX_AGE,
-        with_placeholders: bool = False,
-    ) -> None:
-        self._with_placeholders = with_placeholders
-        self._pages = pages
-        self._rendered = rendered
-        self._fresh = f"max-age={max_age}"
 
-    async def answer(self, request: Request, name: str) -> Response:
-        """Answer `/simple/<name>`, with the name as it is written, such as "Flask/", or empty."""
-        if not name:
-            return await self._project_list(request)
-        # The link of a placeholder is relative to its page.
-        if (project := project_of_placeholder(name)) is not None:
-            return await answer_for_placeholder(self._pages, project, name)
-        if (redirect := redirect_to_normalized(request, name)) is not None:
-            return redirect
-        page = await self._pages.get(page_request(request, name.removesuffix("/")))
-        tool = tool_for_placeholders(request, page) if self._with_placeholders else None
-        rendered = await self._rendered.get(page, tool)
-        return await self.respond(request, rendered, is_stale=page.is_stale)
-
-    async def respond(self, request: Request, page: RenderedPage, *, is_stale: bool) -> Response:
-        """Return a page in the format that the client prefers, or 304 if the client has it."""
-        form, gzipped = _negotiate(request)
-        known = header(request, b"if-none-match")
-        etag = f'{page.etag[:-1]}-{_SUFFIX[form]}"'
-        if known and etag in known:
-            gzipped = False
-        elif form.is_json and not page.json_gzip and _is_local(request):
-            # Compressing takes longer than sending the page to this machine.
-            gzipped = False
-        if gzipped:
-            etag = f'{etag[:-1]}-gz"'
-        # With a page and a file from its cache, pip would install a release that is blocked by now.
-        # Older versions of pip ask each time by itself.
-        is_pip = (header(request, b"user-agent") or "").startswith("pip/")
-        caching = "no-cache" if is_stale else "max-age=0" if is_pip else self._fresh
-        headers = {"etag": etag, "cache-control": caching} | _VARY
-        if page.last_serial is not None:
-            headers["x-pypi-last-serial"] = str(page.last_serial)
-        if is_stale:
-            headers |= STALE
-        if known is not None and is_not_modified(known, etag):
-            return Response(None, 304, headers)
-        if gzipped:
-            headers["content-encoding"] = "gzip"
-        headers |= {"content-type": form.value, **_NO_SNIFF}
-        return Response(await _body(page, form, gzipped), 200, headers)
-
-    async def _project_list(self, request: Request) -> Response:
-        """Answer `/simple/`: stream the list of all projects in constant memory."""
-        form, gzipped = _negotiate(request)
-        headers = {"content-type": form.value, "cache-control": self._fresh, **_VARY, **_NO_SNIFF}
-        encode = project_list.encode_json if form.is_json else project_list.encode_html
-        pieces = await begun(request, encode(self._pages.projects()))
-        if gzipped:
-            headers["content-encoding"] = "gzip"
-            pieces = _compressed(pieces)
-        if request.method != "HEAD":
-            return StreamedResponse(pieces, 200, headers)
-        response = Response(None, 200, headers)
-        # That would be the length of the list, which is not known.
-        del response.headers["content-length"]
-        return response
+async def _project_list(pages: PageSource, request: Request) -> Response:
+    """Answer `/simple/`: stream the list of all projects in constant memory."""
+    form, gzipped = _negotiate(request)
+    caching = f"max-age={PAGE_MAX_AGE}"
+    headers = {"content-type": form.value, "cache-control": caching, **_VARY, **_NO_SNIFF}
+    encode = project_list.encode_json if form.is_json else project_list.encode_html
+    pieces = await begun(request, encode(pages.projects()))
+    if gzipped:
+        headers["content-encoding"] = "gzip"
+        pieces = _compressed(pieces)
+    if request.method != "HEAD":
+        return StreamedResponse(pieces, 200, headers)
+    response = Response(None, 200, headers)
+    # That would be the length of the list, which is not known.
+    del response.headers["content-length"]
+    return response
 
 
 async def redirect_to_root(_request: Request) -> Response:
