@@ -26,6 +26,7 @@ from packaging.version import InvalidVersion, Version
 from dpip.base.errors import DpipError
 from dpip.ipfs.archive import read_tar, zips
 from dpip.ipfs.errors import InvalidArchive
+from dpip.simple.filenames import parse_version
 from dpip.simple.model import version_in
 from dpip.simple.names import normalize
 
@@ -225,7 +226,7 @@ def read_distribution(path: Path, filename: str) -> Distribution:
         raise DistributionInvalid(f"{filename} cannot be accepted: {why}") from None
     headers = HeaderParser().parsestr(metadata.decode("utf-8", "replace"))
     inside = canonicalize_name(str(headers.get("Name", "")))
-    if inside != name or not _same_version(str(headers.get("Version", "")), version):
+    if inside != name or parse_version(str(headers.get("Version", ""))) != Version(version):
         raise DistributionInvalid(
             f"{filename} has metadata for {inside or 'no project'} {headers.get('Version', '')}"
         )
@@ -248,18 +249,11 @@ def parse_filename(filename: str) -> tuple[str, str, bool]:
         raise DistributionInvalid(str(error)) from None
 
 
-def _same_version(text: str, version: str) -> bool:
-    try:
-        return Version(text) == Version(version)
-    except InvalidVersion:
-        return False
-
-
 def _metadata(path: Path, filename: str, version: str, *, is_wheel: bool) -> bytes:
     members = release_members(path, filename)
     if not is_wheel:
         return read_source(path)["PKG-INFO"]
     folders = [name.partition(".dist-info")[0] for name in members if is_metadata(name, filename)]
-    if not any(_same_version(folder.rpartition("-")[2], version) for folder in folders):
+    if Version(version) not in (parse_version(folder.rpartition("-")[2]) for folder in folders):
         raise InvalidArchive(f"no METADATA in a directory for version {version}")
     return read_wheel(path, filename)

@@ -11,6 +11,7 @@ from packaging.utils import (
     parse_sdist_filename,
     parse_wheel_filename,
 )
+from packaging.version import InvalidVersion, Version
 
 from dpip.simple.model import SDIST_SUFFIXES
 from dpip.simple.names import normalize
@@ -19,12 +20,11 @@ if TYPE_CHECKING:
     from collections.abc import Hashable, Sequence
 
     from packaging.utils import NormalizedName
-    from packaging.version import Version
 
 _SAFE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._+!-]{0,254}")
 # `|(?!)` matches nothing. Without it, Python before 3.11.5 misreads possessive groups.
 _ALL_SAFE = re.compile(rf"(?:{_SAFE.pattern}\n|(?!))*+")
-Release = tuple["NormalizedName", "Version"]
+Release = tuple["NormalizedName", Version]
 
 
 def release_of(filename: str) -> Release | None:
@@ -37,6 +37,14 @@ def release_of(filename: str) -> Release | None:
     except (InvalidSdistFilename, InvalidWheelFilename):
         return None
     return name, version
+
+
+def parse_version(text: str) -> Version | None:
+    """Return a version, which is equal for all its spellings; None if it is invalid."""
+    try:
+        return Version(text)
+    except InvalidVersion:
+        return None
 
 
 def is_distribution_of(filename: str, project: str) -> bool:

@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-FAULTS = ("damaged-file", "damaged-state", "read-only-home", "wrong-hash")
-"""Values of `fault` in the `extra` of a warning, which `/metrics` counts."""
+faults = Counter({"damaged-file": 0, "damaged-state": 0, "read-only-home": 0, "wrong-hash": 0})
+"""How often this process has logged a warning with each `fault` in its `extra`, for `/metrics`."""
 _FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 _SIZE = 4 * 2**20
 _KEPT = 3
@@ -55,8 +55,7 @@ class NodeLog(logging.handlers.RotatingFileHandler):
 
     def close(self) -> None:
         """Write the remaining repetitions, and close the file."""
-        with self.lock or contextlib.nullcontext():
-            self._write_repeats(float("inf"))
+        self.write_repeats(float("inf"))
         super().close()
 
     def _write_repeats(self, until: float) -> None:
@@ -75,21 +74,9 @@ class NodeLog(logging.handlers.RotatingFileHandler):
 class _FaultCounter(logging.Handler):
     """Counts faults where they are logged, so that lower layers need not know about metrics."""
 
-    def __init__(self) -> None:
-        super().__init__(logging.WARNING)
-        self.counts = Counter(dict.fromkeys(FAULTS, 0))
-
     def emit(self, record: logging.LogRecord) -> None:
         if fault := getattr(record, "fault", None):
-            self.counts[fault] += 1
-
-
-_faults = _FaultCounter()
-
-
-def logged_faults() -> dict[str, int]:
-    """Return how often this process has logged each of `FAULTS`."""
-    return dict(_faults.counts)
+            faults[fault] += 1
 
 
 class _Formatter(logging.Formatter):
@@ -111,11 +98,11 @@ def logging_to(path: Path, level: str) -> Iterator[None]:
         handler.setFormatter(_Formatter(_FORMAT))
     root = logging.getLogger()
     before, level_before = root.handlers[:], root.level
-    root.handlers, raising = [handler, _faults], logging.raiseExceptions
+    root.handlers, raising = [handler, _FaultCounter(logging.WARNING)], logging.raiseExceptions
     # A full disk must not turn each log line into a traceback on standard error.
     logging.raiseExceptions = False
     handler.setLevel(level.upper())
-    root.setLevel(min(handler.level, _faults.level))
+    root.setLevel(min(handler.level, logging.WARNING))
     try:
         yield
     finally:

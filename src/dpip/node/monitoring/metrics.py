@@ -15,7 +15,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
 from dpip.base.handlers.responses import uncached
 from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
-from dpip.node.monitoring.logs import logged_faults
+from dpip.node.monitoring import logs
 from dpip.node.monitoring.refusals import RecentRequests
 from dpip.store.catalog.totals import totals
 
@@ -154,7 +154,7 @@ def _health(core: NodeCore) -> Iterator[Metric]:
     faults = CounterMetricFamily(
         "dpip_faults", "Faults that the node worked around; see its log.", labels=["fault"]
     )
-    yield _with_values(faults, logged_faults())
+    yield _with_values(faults, logs.faults)
     problems = GaugeMetricFamily(
         "dpip_problem", "1 if this part of the node is not ready, else 0.", labels=["part"]
     )

@@ -46,27 +46,19 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class PageAddress:
-    """The page of a project, whose `name` is normalized, on the index at `root`."""
+    """The page of a project, whose `name` is normalized, on the index at `root`.
+
+    A page of `--find-links` has the name LINKS. It is the only page of an index, whose `root` is
+    its URL.
+    """
 
     root: str
     name: str
 
     @property
     def url(self) -> str:
-        """The URL that PEP 503 gives the page."""
-        return f"{self.root}{self.name}/"
-
-
-@dataclass(frozen=True, slots=True)
-class LinkPageAddress(PageAddress):
-    """A page of `--find-links`. It is the only page of an index, whose `root` is its URL."""
-
-    name: str = LINKS
-
-    @property
-    def url(self) -> str:
-        """The URL that the command has named."""
-        return self.root
+        """The URL that PEP 503 gives the page, or that the command has named."""
+        return self.root if self.name == LINKS else f"{self.root}{self.name}/"
 
 
 class ToolClient(PageClient):
@@ -162,7 +154,7 @@ class RelayedPages:
         if request.url in request.context.link_pages and root not in known:
             is_guarded = parent.endswith("/simple") and self._rules.has_any
             if not is_guarded and index_root(path) not in self._defaults.roots:
-                return LinkPageAddress(request.url)
+                return PageAddress(request.url, LINKS)
         if root is None or not is_valid_name(name):
             return None
         if index_root(path) in known:

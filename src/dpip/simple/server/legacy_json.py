@@ -18,13 +18,14 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import msgspec
-from packaging.version import InvalidVersion, Version
+from packaging.version import Version
 from starlette.responses import Response
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import PUBLIC_URL, header
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.codecs.rendering import file_key, served_urls
+from dpip.simple.filenames import parse_version
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
 from dpip.simple.page import PageRequest, Purpose
@@ -113,8 +114,8 @@ class JsonResponses:
     ) -> dict[str, Any]:
         """Return the part of a project's answer that is about one version, with its metadata."""
         releases = content.pop("releases")
-        wanted = _parsed(version)
-        found_as = next((each for each in releases if _parsed(each) == wanted), None)
+        wanted = parse_version(version) or version
+        found_as = next((each for each in releases if wanted in {parse_version(each), each}), None)
         if found_as is None or not (files := releases[found_as]):
             raise ProjectNotFound(f"{project.name!r} has no files of version {version!r}")
         named = {row["filename"] for row in files}
@@ -192,20 +193,11 @@ def _url(file: File, origin: str) -> str:
 
 def _newest(versions: Iterable[str]) -> str:
     def order(text: str) -> tuple[bool, bool, Version]:
-        version = _parsed(text)
-        if isinstance(version, str):
+        if (version := parse_version(text)) is None:
             return (False, False, Version("0"))
         return (True, not version.is_prerelease, version)
 
     return max(versions, key=order, default="")
-
-
-def _parsed(text: str) -> Version | str:
-    """Return a version that compares equal for all spellings; the text if it is invalid."""
-    try:
-        return Version(text)
-    except InvalidVersion:
-        return text
 
 
 def _origin(request: Request) -> str:

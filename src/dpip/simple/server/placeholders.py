@@ -16,19 +16,18 @@ its cache would install it for an exact version.
 
 from __future__ import annotations
 
-import contextlib
 import re
 from dataclasses import replace
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from msgspec import structs
-from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import uncached
 from dpip.simple.codecs import render, served_urls
+from dpip.simple.filenames import parse_version
 from dpip.simple.model import File, is_valid_name, version_in
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import PageRequest
@@ -37,6 +36,7 @@ from dpip.simple.repository import FileNotFound
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from packaging.version import Version
     from starlette.requests import Request
     from starlette.responses import Response
 
@@ -75,8 +75,8 @@ def render_with_placeholders(
     project, placeholders = page.content.project, _placeholders(page)
     # An extended project may have a release from two pages. uv would prefer the placeholder.
     for file in project.files:
-        with contextlib.suppress(InvalidVersion):
-            placeholders.pop(Version(version_in(file.filename) or ""), None)
+        if version := parse_version(version_in(file.filename) or ""):
+            placeholders.pop(version, None)
     finals = [version for version in placeholders if not version.is_prerelease]
     if tool == "pip" and finals and not project.files:
         # pip never says why a release is yanked, but it tries one that is not.
@@ -117,9 +117,7 @@ async def answer_for_placeholder(pages: PageSource, name: str, path: str) -> Res
 def _placeholders(page: Page) -> dict[Version, File]:
     found = {}
     for release in page.withheld_releases:
-        try:
-            version = Version(release.version)
-        except InvalidVersion:
+        if (version := parse_version(release.version)) is None:
             # No tool would install it.
             continue
         found[version] = File(
