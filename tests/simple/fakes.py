@@ -6,6 +6,7 @@ import hashlib
 import itertools
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from dpip.simple.page import Page, PageRequest
 from dpip.simple.repository import ArrivingFile, FileNotFound, ProjectNotFound, WholeFile
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.simple.server.file_server import FileServer
-from dpip.simple.server.page_responses import PageResponses, RenderedPages, redirect_to_root
+from dpip.simple.server.page_responses import RenderedPages, redirect_to_root
 from dpip.store.catalog.page_values import DecodedPage
 
 _versions = itertools.count()
@@ -86,6 +87,12 @@ class FakeFiles:
         chunks, size, error = self.arriving[sha256]
         return ArrivingFile(_arrive(chunks, error), size, sha256)
 
+    async def unstored(self, sha256: str, filename: str, *, must_ask: bool) -> None:
+        return None
+
+    def is_metadata_verified(self, sha256: str) -> bool:
+        return True
+
     async def metadata(self, sha256: str, filename: str) -> bytes:
         if sha256 not in self.sidecars:
             raise FileNotFound(f"no metadata for {filename!r}")
@@ -101,16 +108,15 @@ async def _arrive(chunks: list[bytes], error: Exception | None) -> AsyncIterator
 
 def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
     """Serve pages and files at the paths that a node has for them, without access control."""
-    page_responses = PageResponses(pages, RenderedPages())
-    server = FileServer(pages=pages, files=files)
+    page = partial(RenderedPages().answer, pages, with_placeholders=False)
+    server = FileServer(get_page=pages.get, files=files)
 
     async def file(request: Request, key: str, filename: str) -> Response:
         return await server.answer(request, RequestedFile.of(request, key, filename))
 
     routes = [
         Route("/simple", GET, Access.ANYONE, lambda _: redirect_to_root),
-        Route("/simple/", GET, Access.ANYONE, lambda _: page_responses.root),
-        Route("/simple/{name:rest}", GET, Access.ANYONE, lambda _: page_responses.project),
+        Route("/simple/{name:rest}", GET, Access.ANYONE, lambda _: page),
         Route("/files/{key}/{filename:rest}", GET, Access.ANYONE, lambda _: file),
     ]
     no_view: Any = None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from starlette.responses import Response
@@ -12,7 +13,7 @@ from dpip.base.handlers.requests import header
 from dpip.cache.files.hits import counting_hits
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_login
-from dpip.simple.server import FileServer, PageResponses, ProvenanceResponses, locks_all_files
+from dpip.simple.server import FileServer, locks_all_files, provenance_of_download
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -29,22 +30,16 @@ class PackageHandlers:
 
     core: NodeCore
 
-    def pages(self, view: View) -> PageResponses:
-        """Build what answers `/simple/`."""
-        return PageResponses(view.pages, self.core.pages.rendered, with_placeholders=True)
-
     def project_pages(self, view: View) -> Endpoint:
-        """Build what answers `/simple/<name>`."""
-        plain = self.pages(view)
-        rendered = self.core.pages.rendered
-        extended = PageResponses(self._with_uploads(view), rendered, with_placeholders=True)
+        """Build what answers `/simple/`."""
+        extended = self._with_uploads(view)
 
         async def answer(request: Request, name: str) -> Response:
             # uv writes down the index that it has asked. Other tools that lock may have this one
             # as a mirror, as poetry does with its plugin, and then name the public index.
             is_uv = (header(request, b"user-agent") or "").startswith("uv/")
-            pages = extended if is_uv or not locks_all_files(request) else plain
-            return await pages.project(request, name)
+            pages = extended if is_uv or not locks_all_files(request) else view.pages
+            return await self.core.pages.rendered.answer(pages, request, name)
 
         return answer
 
@@ -52,7 +47,8 @@ class PackageHandlers:
         """Build what answers `/private/`."""
         if not view.is_reader:
             return require_login
-        return PrivateIndex(self.core.pages, self.core.index.routes).answer
+        pages = self.core.pages
+        return partial(pages.rendered.answer, PrivateIndex(pages, self.core.index.routes))
 
     def _with_uploads(self, view: View) -> PageSource:
         return ExtendedPages(view.pages, self.core.index.routes) if view.is_reader else view.pages
@@ -60,7 +56,7 @@ class PackageHandlers:
     def archives(self, view: View) -> FileHandler:
         """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""
         server = FileServer(
-            pages=self._with_uploads(view),
+            get_page=self._with_uploads(view).get,
             files=self.core.files,
             offline=self.core.settings.offline,
             stored_metadata=self.core.stored.catalog.metadata,
@@ -84,4 +80,4 @@ class PackageHandlers:
 
     def attestations(self, _view: View) -> Endpoint:
         """Build what answers for the provenance of downloaded files."""
-        return ProvenanceResponses(lambda _: None, self.core.provenances.get).of_download
+        return partial(provenance_of_download, self.core.provenances.get)

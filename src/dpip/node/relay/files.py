@@ -510,14 +510,14 @@ class RelayedFiles:
         asks_host = may_be_from_host and not request.wants_stored
         files = self._files[url].for_file(
             self._for_download(request, file, must_ask_host=download),
-            self._index.files if as_node else self._connections.files(request),
+            self._index.files if as_node else self._connections.client(request),
             download=download,
             relays_metadata=asks_host and not self._has_own_pages(file),
             waiter=waiter,
         )
         # The tool has the link and the login itself, so neither is renewed for it.
         server = FileServer(
-            pages=self._pages.source_for(url),
+            get_page=partial(self._pages.get, index_url=url),
             files=files,
             offline=self._offline,
             stored_metadata=catalog.metadata,

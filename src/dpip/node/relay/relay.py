@@ -45,7 +45,7 @@ from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.names import project_from_filename
 from dpip.simple.page import LOCKED_FILES
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server import PageResponses, naming_outage, page_request
+from dpip.simple.server import naming_outage, page_request
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import UNVERIFIED
 from dpip.store.catalog.url_contents import LINKS, release_name
@@ -218,12 +218,10 @@ class Relay:
             key, _, filename = path.removeprefix("/files/").partition("/")
             return await self._own.serve_file(http, key, filename)
         own, routes = self._own_pages, self._index.routes
-        if path.startswith("/private/"):
-            index = PrivateIndex(own, routes, source)
-            return await index.answer(http, path.removeprefix("/private/"))
-        pages = PageResponses(ExtendedPages(own, routes), own.rendered)
-        name = path.removeprefix("/simple/")
-        return await (pages.project(http, name) if name else pages.root(http))
+        _, index, name = path.split("/", 2)
+        is_private = index == "private"
+        pages = PrivateIndex(own, routes, source) if is_private else ExtendedPages(own, routes)
+        return await own.rendered.answer(pages, http, name, with_placeholders=is_private)
 
     async def _answer(self, request: ToolRequest) -> Response:
         name = project_from_filename(request.archive_name)
@@ -274,7 +272,7 @@ class Relay:
         page = await self._own_pages.get(page_request(http, address.name, request.context.started))
         if (response := unchanged_response(request, page)) is not None:
             return relayed_page(request, page, response)
-        return await self._own.respond(http, request.location, page)
+        return await self._own.respond(self._own.request(http, request.location), page)
 
     def _location_at_upstream(self, address: PageAddress) -> str:
         """Return where upstream has the page of the same project."""
@@ -297,7 +295,7 @@ class Relay:
         return not is_theirs and self._defaults.replaces_file(request.location)
 
     async def _own_file(self, request: ToolRequest) -> Response:
-        key = await self._own.key_of(request.http, request.location)
+        key = await self._own.key_of(self._own.request(request.http, request.location))
         try:
             return await self._own.serve_file(request.http, key, request.filename)
         except DpipError as error:

@@ -1,7 +1,7 @@
 """Handlers that answer package tools as an index does. Importing them loads Starlette.
 
-    /simple/      PageResponses          /legacy/      UploadServer
-    /files/       FileServer             /integrity/   ProvenanceResponses
+    /simple/      RenderedPages          /legacy/      UploadServer
+    /files/       FileServer             /integrity/   provenance_of_download, provenance_of_upload
     /pypi/        JsonResponses
 
 They know neither routes nor access control, nor where packages are kept: pages come from a
@@ -16,17 +16,17 @@ from dpip.simple.server.file_responses import (
     file_chunks,
 )
 from dpip.simple.server.file_server import FileServer
-from dpip.simple.server.integrity import ProvenanceResponses
-from dpip.simple.server.legacy_json import JsonResponses, NoVulnerabilityData, ReadMetadata
+from dpip.simple.server.integrity import provenance_of_download, provenance_of_upload
+from dpip.simple.server.legacy_json import JsonResponses, NoVulnerabilityData
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import (
     STALE,
-    PageResponses,
     RenderedPages,
     freshness_of,
     naming_outage,
     page_request,
+    page_response,
     redirect_to_normalized,
     redirect_to_root,
 )
@@ -46,9 +46,6 @@ __all__ = [
     "JsonResponses",
     "NoVulnerabilityData",
     "PageFormat",
-    "PageResponses",
-    "ProvenanceResponses",
-    "ReadMetadata",
     "RenderedPages",
     "RequestedFile",
     "ServeFile",
@@ -59,7 +56,10 @@ __all__ = [
     "locks_all_files",
     "naming_outage",
     "page_request",
+    "page_response",
     "project_of_placeholder",
+    "provenance_of_download",
+    "provenance_of_upload",
     "redirect_to_normalized",
     "redirect_to_root",
     "render_with_placeholders",
