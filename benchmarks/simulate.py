@@ -110,7 +110,7 @@ def sync(home: Path, projects: int) -> dict[str, float]:
         catalog=catalog,
         archives=archives,
         downloader=Downloader(
-            sources=[OriginSource(upstream)],
+            sources=[OriginSource(lambda _: upstream)],
             archives=archives,
             catalog=catalog,
             now=time.time,

@@ -98,7 +98,7 @@ class Mirror:
             archives=self.archives,
             catalog=self.catalog,
             downloader=self.downloader,
-            upstream=self.index,
+            fetcher_of=lambda _: self.index,
             offline=offline,
             timeouts=patient(),
         )
@@ -109,6 +109,6 @@ def mirror(tmp_path: Path) -> Iterator[Mirror]:
     index, clock = FakeIndex(), Clock()
     catalog = Catalog(tmp_path / "cache.db")
     archives = LocalArchives(tmp_path / "archives")
-    origin = OriginSource(index, retry_delay=0.001)
+    origin = OriginSource(lambda _: index, retry_delay=0.001)
     yield Mirror(index, clock, catalog, archives, tmp_path, origin)
     catalog.close()

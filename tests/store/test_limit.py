@@ -52,7 +52,8 @@ async def remove_and_fetch_again(mirror: Mirror, monkeypatch: pytest.MonkeyPatch
     with opened(mirror.home) as store:
         files = Files(
             archives=mirror.archives, catalog=mirror.catalog, downloader=mirror.downloader,
-            upstream=mirror.index, offline=False, rebuild_archive=partial(rebuild_archive, store),
+            fetcher_of=lambda _: mirror.index, offline=False,
+            rebuild_archive=partial(rebuild_archive, store),
             on_use=used.append, timeouts=patient(),
         )  # fmt: skip
         for n, key in enumerate(keys):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol, TypeGuard, runtime_checkable
 
 if TYPE_CHECKING:
@@ -68,3 +69,7 @@ class FileFetcher(Protocol):
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return a range of a file. Raises UpstreamInvalid if ranges are not supported."""
         ...
+
+
+FetcherOf = Callable[[str], FileFetcher]
+"""Returns who is asked for the files of a project, their metadata and their provenance."""

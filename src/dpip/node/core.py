@@ -72,7 +72,7 @@ class NodeCore:
         # A guest's catalog is a copy. A team would count the keeper's savings once for each guest.
         counted = None if stored.home.is_guest else catalog.get_mark(TRAFFIC_MARK)
         self.traffic = Traffic.decode(counted or "")
-        self.origin = OriginSource(index.files, settings.offline, settings.timeouts.index_retry)
+        self.origin = OriginSource(index.files_of, settings.offline, settings.timeouts.index_retry)
         self.file_sources: list[BlobSource] = [self.origin]
         """In the order in which they are asked. Those of features come just before the origin."""
         if isinstance(archives, SharedArchiveStore):
@@ -93,14 +93,14 @@ class NodeCore:
             archives=archives,
             catalog=catalog,
             downloader=self.downloader,
-            upstream=index.files,
+            fetcher_of=index.files_of,
             offline=settings.offline,
             timeouts=settings.timeouts,
             rebuild_archive=partial(rebuild_archive, stored.contents),
             may_rebuild=partial(may_rebuild, stored.contents),
             on_use=self.used.add,
         )
-        self.provenances = ProvenanceStore(catalog, index.files, offline=settings.offline)
+        self.provenances = ProvenanceStore(catalog, index.files_of, offline=settings.offline)
         for follow_up in (self.files.check_metadata, self.provenances.prefetch):
             self.downloader.after_storing(follow_up)
 

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root, location_of
 from dpip.cache.configured import ConfiguredIndex
-from dpip.cache.files.fetchers import FilesByProject
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.owner_files import ReaderFiles
@@ -134,7 +133,8 @@ class Index:
         self.named_sources: dict[str, NamedSource] = {}
         self.layers: Sequence[UpstreamLayer] = ()
         self._routed: dict[str, ConfiguredIndex] = {}
-        self.files = FilesByProject(self.upstream, self._files_of)
+        self.upstream_files: FileFetcher = self.upstream
+        """Upstream, through the layers."""
         self.routes = RoutingTable(stored.state, self._reroute)
 
     def check_network(self) -> None:
@@ -197,8 +197,13 @@ class Index:
         for index in (self.upstream, *self._routed.values()):
             await index.aclose()
 
-    def _files_of(self, project: str) -> FileFetcher | None:
+    def files_of(self, project: str) -> FileFetcher:
+        """Return the fetcher for the files of a project: the index that its page came from.
+
+        Other indexes may be inside a company network, and we may have passwords for them: a public
+        page that links there must not be followed with these credentials.
+        """
         source = self.routes().source_of(project)
-        if (named := self.named_sources.get(source)) is not None:
-            return named.files
-        return self.routed_index(source)
+        named = self.named_sources.get(source)
+        own = self.routed_index(source) if named is None else named.files
+        return own or self.upstream_files

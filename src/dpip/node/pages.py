@@ -104,7 +104,7 @@ class Pages:
         files: FileFetcher = index.upstream
         for layer in index.layers:
             pages, files = layer.with_pages(pages), layer.with_files(files)
-        client.source, index.files.default = pages, files
+        client.source, index.upstream_files = pages, files
         client.valid_since = index.closed_since
         client.is_readable_offline = any(layer.has_own_pages for layer in index.layers)
 

@@ -41,7 +41,6 @@ from dpip.cache.files.archive_metadata import (
     read_wheel_metadata,
 )
 from dpip.cache.files.downloads import Waiter
-from dpip.cache.files.fetchers import fetcher_for
 from dpip.ipfs.archive import RemoteStoreError
 from dpip.ipfs.archive.zips import TAIL
 from dpip.simple.archive_metadata import MAX_METADATA
@@ -67,7 +66,7 @@ if TYPE_CHECKING:
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.files.partial_download import Editions, PartialDownload
-    from dpip.cache.protocols import FileFetcher
+    from dpip.cache.protocols import FetcherOf, FileFetcher
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.simple.client import FileStream
     from dpip.store.catalog.catalog import Catalog
@@ -95,7 +94,7 @@ class Files:
         archives: ArchiveStore,
         catalog: Catalog,
         downloader: Downloader,
-        upstream: FileFetcher,
+        fetcher_of: FetcherOf,
         offline: bool,
         timeouts: Timeouts,
         rebuild_archive: Callable[[str], StoredArchive | None] = lambda _: None,
@@ -106,7 +105,7 @@ class Files:
         self._archives = archives
         self._catalog = catalog
         self._downloader = downloader
-        self._upstream = upstream
+        self._fetcher_of = fetcher_of
         self._offline = offline
         self._timeouts = timeouts
         self._rebuild_archive = rebuild_archive
@@ -150,7 +149,8 @@ class Files:
         page of the index itself, so it gets that index's metadata file, even if the wheel differs.
         """
         files = copy.copy(self)
-        files._requested, files._upstream, files._must_download = record, origin, download
+        files._requested, files._must_download = record, download
+        files._fetcher_of = lambda _: origin
         files._relays_metadata, files._waiter = relays_metadata, waiter
         return files
 
@@ -296,7 +296,7 @@ class Files:
             return None
         if await self._rebuild(record) is not None:
             return None
-        host = fetcher_for(self._upstream, record)
+        host = self._fetcher_of(record.project)
         size = None
         if not must_ask:
             size = self._unstored_sizes.get(record.url, record.size)
@@ -319,7 +319,7 @@ class Files:
         """Return a range from the host. Raises UpstreamInvalid if it sends anything else."""
 
         async def read(start: int, length: int) -> bytes:
-            sent = await fetcher_for(self._upstream, record).read_range(record.url, start, length)
+            sent = await self._fetcher_of(record.project).read_range(record.url, start, length)
             if (sent.offset, len(sent.data), sent.size) != (start, min(length, size - start), size):
                 # The file may have been replaced by one of another size.
                 self._unstored_sizes.pop(record.url, None)
@@ -382,7 +382,7 @@ class Files:
             raise FileNotFound(f"{record.filename} cannot be stored: {reason}")
         log.warning("%s is forwarded without storing it: %s", record.filename, reason)
         return await stream_unstored(
-            fetcher_for(self._upstream, record), record, self._downloader.editions
+            self._fetcher_of(record.project), record, self._downloader.editions
         )
 
     async def metadata(self, key: str, filename: str) -> bytes:
@@ -438,7 +438,9 @@ class Files:
         if self._offline:
             return None
         try:
-            return await self._upstream.read(metadata_url(record.url), MAX_METADATA)
+            return await self._fetcher_of(record.project).read(
+                metadata_url(record.url), MAX_METADATA
+            )
         except AccessDenied:
             # A refused login is no outage. The tool must hear of it, and not get a stored copy.
             raise
@@ -511,7 +513,7 @@ class Files:
 
     def _fetch(self, record: FileRecord) -> PartialDownload:
         # Other hosts may be private, so peers and the bucket do not hear of their files.
-        origin = fetcher_for(self._upstream, record)
+        origin = self._fetcher_of(record.project)
         # Such a download shows what a URL has. Others would only show that the hash exists.
         must_ask_host = self._must_download and record.index_url == PUBLIC_URLS
         shareable = record.is_shareable and not must_ask_host
@@ -634,7 +636,7 @@ class Files:
         # A file that was damaged on its way is usually right the second time.
         for _ in range(2):
             try:
-                body = await fetcher_for(self._upstream, record).read(
+                body = await self._fetcher_of(record.project).read(
                     metadata_url(record.url), MAX_METADATA
                 )
             except DpipError:
@@ -644,7 +646,7 @@ class Files:
         return None
 
     async def _metadata_by_range(self, record: FileRecord) -> bytes:
-        upstream = fetcher_for(self._upstream, record)
+        upstream = self._fetcher_of(record.project)
         # A zip archive has its directory at the end, and most wheels have METADATA near it.
         tail = await upstream.read_tail(record.url, TAIL)
         size = tail.size

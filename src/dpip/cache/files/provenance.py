@@ -13,12 +13,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
-from dpip.cache.files.fetchers import fetcher_for
 from dpip.simple.provenance import Provenance
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid
 
 if TYPE_CHECKING:
-    from dpip.cache.protocols import FileFetcher
+    from dpip.cache.protocols import FetcherOf
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -32,9 +31,9 @@ _decoder = msgspec.json.Decoder(Provenance)
 class ProvenanceStore:
     """Provenance objects by file, from the catalog or from the URL on the page."""
 
-    def __init__(self, catalog: Catalog, upstream: FileFetcher, *, offline: bool) -> None:
+    def __init__(self, catalog: Catalog, fetcher_of: FetcherOf, *, offline: bool) -> None:
         self._catalog = catalog
-        self._upstream = upstream
+        self._fetcher_of = fetcher_of
         self._offline = offline
 
     async def get(self, key: str, filename: str) -> bytes:
@@ -53,7 +52,7 @@ class ProvenanceStore:
             raise NotStored(
                 f"the provenance of {record.filename} is not stored, and the node is offline"
             )
-        body = await fetcher_for(self._upstream, record).read(url, MAX_SIZE)
+        body = await self._fetcher_of(record.project).read(url, MAX_SIZE)
         try:
             _decoder.decode(body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

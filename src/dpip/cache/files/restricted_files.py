@@ -30,7 +30,6 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from dpip.cache.files.fetchers import fetcher_for
 from dpip.ipfs import DAG_PB, RAW
 from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import RestrictedBlockstore
@@ -44,7 +43,7 @@ from dpip.store.owner_files import OwnerFiles, ReaderFiles
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
 
-    from dpip.cache.protocols import FileFetcher
+    from dpip.cache.protocols import FetcherOf
     from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.simple.routing import Routes
@@ -397,13 +396,13 @@ class PublicCopies:
     def __init__(
         self,
         private_files: PrivateFiles,
-        upstream: FileFetcher,
+        fetcher_of: FetcherOf,
         *,
         max_size: int,
         offline: bool,
     ) -> None:
         self._private_files = private_files
-        self._upstream = upstream
+        self._fetcher_of = fetcher_of
         self._max_size = max_size
         self._offline = offline
         self._downloads: dict[str, asyncio.Task[None]] = {}
@@ -434,7 +433,7 @@ class PublicCopies:
 
     async def _download(self, record: FileRecord) -> None:
         digest, size = hashlib.sha256(), 0
-        async with fetcher_for(self._upstream, record).open_file(record.url) as stream:
+        async with self._fetcher_of(record.project).open_file(record.url) as stream:
             async for chunk in stream.chunks:
                 digest.update(chunk)
                 size += len(chunk)

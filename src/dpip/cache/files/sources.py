@@ -12,7 +12,6 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from dpip.cache.files.fetchers import fetcher_for
 from dpip.simple.client import is_retryable
 from dpip.simple.page import Validators
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid, UpstreamUnavailable
@@ -23,7 +22,7 @@ if TYPE_CHECKING:
 
     from dpip.base.errors import DpipError
     from dpip.cache.files.traffic import MissReason
-    from dpip.cache.protocols import FileFetcher
+    from dpip.cache.protocols import FetcherOf, FileFetcher
     from dpip.ipfs.archive import SharedArchiveStore, StoredArchive
     from dpip.simple.client import FileStream, Range
     from dpip.store.catalog.file_records import FileRecord
@@ -182,7 +181,7 @@ class OriginSource:
     seconds.
     """
 
-    upstream: FileFetcher
+    fetcher_of: FetcherOf
     offline: bool = False
     retry_delay: float = 0.2
     transfers: int = 0
@@ -202,7 +201,7 @@ class _OriginReader(BlobReader):
         self._source = source
         self._request = request
         self._record = request.record
-        self._fetcher = request.origin or fetcher_for(source.upstream, request.record)
+        self._fetcher = request.origin or source.fetcher_of(request.record.project)
 
     def _refusal(self) -> DpipError | None:
         """Return why the origin is not asked, or None."""

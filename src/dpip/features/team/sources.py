@@ -116,7 +116,7 @@ class TeamSource:
             path = f"/upstream/{location_of(record.url)}?sha256={record.sha256}"
         record = record._replace(url=client.invitation.url + path)
         there = replace(request, record=record, origin=None, origin_error=None)
-        return _TeamReader(OriginSource(_PublicFiles(client)).open(there))
+        return _TeamReader(OriginSource(lambda _: _PublicFiles(client)).open(there))
 
 
 class _PublicFiles(FilesByUrl):

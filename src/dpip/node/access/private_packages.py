@@ -56,7 +56,7 @@ class PackageAccess:
         )
         self._private_files = private_files = index.private_files
         self._copies = PublicCopies(
-            private_files, index.files, max_size=settings.max_file_size, offline=settings.offline
+            private_files, index.files_of, max_size=settings.max_file_size, offline=settings.offline
         )
         self.public_blocks = PublicBlocks(stored.contents, private_files)
         self.reader_blocks = ReaderBlocks(stored.contents, private_files)

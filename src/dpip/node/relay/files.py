@@ -510,7 +510,7 @@ class RelayedFiles:
         asks_host = may_be_from_host and not request.wants_stored
         files = self._files[url].for_file(
             self._for_download(request, file, must_ask_host=download),
-            self._index.files if as_node else self._connections.files(request),
+            self._index.files_of(file.project) if as_node else self._connections.files(request),
             download=download,
             relays_metadata=asks_host and not self._has_own_pages(file),
             waiter=waiter,

@@ -107,7 +107,7 @@ class PublicIndexFiles:
         if not is_stored and (file.only_stored or self._is_listed(name, filename)):
             return None
         resources(http).enter_context(self._pages.writes.answering())
-        files = self._files.for_file(record_at(url, name, filename, key), core.index.files)
+        files = self._files.for_file(record_at(url, name, filename, key), core.index.files_of(name))
         server = FileServer(pages=self._pages, files=files, renews_links=False)
         serve = counting_hits(core.rules.guard_files(OWN_INDEX, server.answer), core.traffic)
         try:
