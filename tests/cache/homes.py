@@ -17,6 +17,7 @@ from dpip.cache.pages.clients import NodeClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.writes import PageWrites
 from dpip.ipfs.archive.store import LocalArchives
+from dpip.ipfs.disk import Archives, DiskBlockstore
 from dpip.simple.codecs.rendering import render
 from dpip.simple.page import Freshness, PageRequest, Purpose
 from dpip.store.catalog.catalog import Catalog
@@ -60,6 +61,7 @@ class Mirror:
     clock: Clock
     catalog: Catalog
     archives: LocalArchives
+    contents: Archives
     home: Path
     origin: OriginSource
     downloader: Downloader = field(init=False)
@@ -94,14 +96,7 @@ class Mirror:
 
     def files(self, *, offline: bool = False) -> Files:
         self.origin.offline |= offline
-        return Files(
-            archives=self.archives,
-            catalog=self.catalog,
-            downloader=self.downloader,
-            fetcher_of=lambda _: self.index,
-            offline=offline,
-            timeouts=patient(),
-        )
+        return Files(self.contents, self.downloader, lambda _: self.index, offline=offline)
 
 
 @pytest.fixture
@@ -110,5 +105,7 @@ def mirror(tmp_path: Path) -> Iterator[Mirror]:
     catalog = Catalog(tmp_path / "cache.db")
     archives = LocalArchives(tmp_path / "archives")
     origin = OriginSource(lambda _: index, retry_delay=0.001)
-    yield Mirror(index, clock, catalog, archives, tmp_path, origin)
+    contents = Archives(DiskBlockstore(tmp_path / "blocks"), archives)
+    yield Mirror(index, clock, catalog, archives, contents, tmp_path, origin)
+    contents.store.close()
     catalog.close()

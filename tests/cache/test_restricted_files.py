@@ -17,7 +17,8 @@ from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import FileRecord
 from dpip.store.catalog.records import PageRecord
 from dpip.store.content_store import opened
-from dpip.store.owner_files import OwnerFiles, ReaderFiles
+from dpip.store.databases import Databases
+from dpip.store.owner_files import OwnerFiles
 
 A, B, C = "a" * 64, "b" * 64, "c" * 64
 
@@ -36,13 +37,13 @@ def lists(catalog: Catalog, project: str, *keys: str) -> None:
 
 def private_files_by(catalog: Catalog, home: Path, table: dict[str, str]) -> PrivateFiles:
     routes = Routes.from_patterns(table)
-    with opened(home) as archives:
+    with opened(home) as archives, Databases(home) as databases:
+        databases.catalog = catalog
         private_files = PrivateFiles(
-            catalog,
+            databases,
             archives,
             lambda name: routes.source_of(name) != DEFAULT_SOURCE,
             OwnerFiles(home),
-            ReaderFiles(home),
         )
     private_files.add_routes(routes)
     return private_files

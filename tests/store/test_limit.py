@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from pathlib import Path
 
 import pytest
 from tests.cache.homes import Mirror
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
-from tests.timeouts import patient
 
 from dpip.cache.files.files import Files
 from dpip.features.private.packages import PrivatePackages
@@ -18,7 +16,7 @@ from dpip.ipfs.disk import size_limit
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.repository import ArrivingFile
 from dpip.simple.upload import Upload
-from dpip.store.content_store import limit_of, maintain, opened, rebuild_archive
+from dpip.store.content_store import limit_of, maintain, opened
 from dpip.store.databases import Databases
 
 
@@ -48,22 +46,17 @@ async def remove_and_fetch_again(mirror: Mirror, monkeypatch: pytest.MonkeyPatch
     keys = [mirror.index.add("demo", name(n), one).hashes["sha256"] for n, one in enumerate(data)]
     pages = mirror.pages()
     before = (await pages.page("demo")).json
-    used: list[str] = []
     with opened(mirror.home) as store:
-        files = Files(
-            archives=mirror.archives, catalog=mirror.catalog, downloader=mirror.downloader,
-            fetcher_of=lambda _: mirror.index, offline=False,
-            rebuild_archive=partial(rebuild_archive, store),
-            on_use=used.append, timeouts=patient(),
-        )  # fmt: skip
+        files = Files(store, mirror.downloader, lambda _: mirror.index, offline=False)
         for n, key in enumerate(keys):
             assert await fetch(files, key, name(n)) == data[n]
         await asyncio.to_thread(maintain, store, 10**9)
         later = store.store.clock() + 86400
         monkeypatch.setattr(store.store, "clock", lambda: later)
+        files.used.clear()
         assert files.whole(keys[0], name(0)) is not None
-        assert used[-1] == keys[0]
-        store.touch(used[-1:])
+        assert files.used == {keys[0]}
+        store.touch(list(files.used))
         later += 3600
         with Databases(mirror.home) as databases:
             room = limit_of(databases, 1)

@@ -25,7 +25,6 @@ from dpip.node.readiness import Readiness
 from dpip.node.rules import ReleaseRules
 from dpip.node.supervisor import Supervisor
 from dpip.store.catalog.totals import additions, totals
-from dpip.store.content_store import may_rebuild, rebuild_archive
 from dpip.store.stores import save_index_url
 
 if TYPE_CHECKING:
@@ -87,18 +86,8 @@ class NodeCore:
             max_size=settings.max_file_size,
             timeouts=settings.timeouts,
         )
-        self.used: set[str] = set()
-        """The archives that were served since their use was last written."""
         self.files = Files(
-            archives=archives,
-            catalog=catalog,
-            downloader=self.downloader,
-            fetcher_of=index.files_of,
-            offline=settings.offline,
-            timeouts=settings.timeouts,
-            rebuild_archive=partial(rebuild_archive, stored.contents),
-            may_rebuild=partial(may_rebuild, stored.contents),
-            on_use=self.used.add,
+            stored.contents, self.downloader, index.files_of, offline=settings.offline
         )
         self.provenances = ProvenanceStore(catalog, index.files_of, offline=settings.offline)
         for follow_up in (self.files.check_metadata, self.provenances.prefetch):

@@ -14,7 +14,6 @@ from dpip.base.http.urls import index_root, location_of
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
-from dpip.store.owner_files import ReaderFiles
 from dpip.store.routing_table import RoutingTable
 
 if TYPE_CHECKING:
@@ -123,13 +122,8 @@ class Index:
         self.is_restricted = self.upstream.sharing.is_restricted
         """Returns whether all packages are for readers only."""
         self.private_files = PrivateFiles(
-            stored.catalog,
-            stored.contents,
-            self.is_private,
-            stored.owner_files,
-            ReaderFiles(stored.home.root),
+            stored, stored.contents, self.is_private, stored.owner_files
         )
-        self.private_files.add(stored.state.uploaded_hashes())
         self.named_sources: dict[str, NamedSource] = {}
         self.layers: Sequence[UpstreamLayer] = ()
         self._routed: dict[str, ConfiguredIndex] = {}

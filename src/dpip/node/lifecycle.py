@@ -129,11 +129,11 @@ class Node:
 
     async def _save_uses(self) -> None:
         """Save which archives were used: the size limit deletes the others first."""
-        if self.core.used:
-            now = sorted(self.core.used)
+        if self.core.files.used:
+            now = sorted(self.core.files.used)
             with ipfs_errors():
                 await asyncio.to_thread(self.stored.contents.touch, now)
-            self.core.used.difference_update(now)
+            self.core.files.used.difference_update(now)
 
     async def _save_traffic(self) -> None:
         if self.core.traffic.has_changed:

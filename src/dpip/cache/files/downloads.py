@@ -127,10 +127,10 @@ class Downloader:
         self._sources = sources
         self._archives = archives
         self._has_bucket = isinstance(archives, SharedArchiveStore)
-        self._catalog = catalog
+        self.catalog = catalog
         self._now = now
         self._max_size = max_size
-        self._timeouts = timeouts
+        self.timeouts = timeouts
         self._traffic = traffic or Traffic()
         self._follow_ups: list[Callable[[FileRecord], Awaitable[None]]] = []
         self._private_files = private_files
@@ -232,7 +232,7 @@ class Downloader:
         """Store the files that the tools of any command have got, and wait a while for that."""
         self._until_received.end()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self._timeouts.storing):
+            async with asyncio.timeout(self.timeouts.storing):
                 for download in [each for each in self._for_commands if each.is_released]:
                     with contextlib.suppress(DpipError):
                         await download.wait_finished()
@@ -301,14 +301,14 @@ class Downloader:
         await self._until_quiet.wait(MAX_FOLLOW_UP_DELAY)
         async with self._hashing:
             try:
-                await complete_hashes(self._catalog, self._archives, sha256)
+                await complete_hashes(self.catalog, self._archives, sha256)
             except (DpipError, OSError) as error:
                 log.warning("cannot compute the CID of the archive %s: %s", sha256, error)
 
     async def _download(self, request: FileRequest, download: PartialDownload) -> StoredArchive:
         """Store a file, and count which source has sent how much of it."""
         readers = [reader for source in self._sources if (reader := source.open(request))]
-        transfer = FileTransfer(request, readers, download, self.editions, self._timeouts)
+        transfer = FileTransfer(request, readers, download, self.editions, self.timeouts)
         stored, sizes = None, transfer.sizes
         try:
             stored = await self._transfer(request.record, download, transfer)
@@ -381,7 +381,7 @@ class Downloader:
 
         Its page is expired as well: the file may have been replaced.
         """
-        await asyncio.wrap_future(self._catalog.expire_page_of(record))
+        await asyncio.wrap_future(self.catalog.expire_page_of(record))
         before = self._invalid.pop(_origin_id(record), None)
         times = before.times + 1 if before else 1
         self._invalid[_origin_id(record)] = _InvalidFile(times, self._now(), error.message, sent)
@@ -436,7 +436,7 @@ class Downloader:
         self._invalid.pop(_origin_id(record), None)
         await self._serve_before_storing(record, transfer)
         if path is not None and path.blake2b == blake2b:
-            marking = self._catalog.set_mark(path.key, sha256)
+            marking = self.catalog.set_mark(path.key, sha256)
             if record.is_known_by_digest:
                 # Rules about a SHA-256 need this before a client gets the last byte. Otherwise
                 # it is enough that `_record` waits for a later write.
@@ -459,14 +459,14 @@ class Downloader:
         if download in self._for_commands and record.sha256 and transfer.is_from_origin:
             download.release(transfer.path, transfer.position)
             if not transfer.has_peers:
-                await self._until_received.wait(self._timeouts.postponed_file)
+                await self._until_received.wait(self.timeouts.postponed_file)
 
     async def _put(self, record: FileRecord, part: Path, sha256: str) -> StoredArchive:
         """Move a verified file into the store. Clients do not wait for a slow upload."""
         download = self._running[_download_id(record)]
         loop, size = asyncio.get_running_loop(), part.stat().st_size
         # If the store is a bucket, `put` is an upload, during which installers could time out.
-        timer = loop.call_later(self._timeouts.storing, download.release, part, size)
+        timer = loop.call_later(self.timeouts.storing, download.release, part, size)
         try:
             put = self._archives.put
             return await loop.run_in_executor(self._storing, put, part, sha256, record.filename)
@@ -485,13 +485,11 @@ class Downloader:
         is_from_url = record.index_url not in BY_URL or {origin, *+transfer.sizes} == {ORIGIN}
         if is_from_url and record.index_url in BY_URL:
             # Writes keep their order, so it is enough to wait for the next one.
-            note_content(self._catalog, record, UrlContent(file.sha256, transfer.validators))
+            note_content(self.catalog, record, UrlContent(file.sha256, transfer.validators))
         if record.is_known_by_digest:
             # From now on it is like a file whose SHA-256 was known beforehand.
             record = record._replace(key=file.sha256)
-        await asyncio.wrap_future(
-            self._catalog.put_archive(stored, record, is_from_url=is_from_url)
-        )
+        await asyncio.wrap_future(self.catalog.put_archive(stored, record, is_from_url=is_from_url))
 
 
 def _origin_id(record: FileRecord) -> str:

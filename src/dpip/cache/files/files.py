@@ -58,16 +58,16 @@ from dpip.simple.repository import (
 )
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
 from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
-from dpip.store.content_store import StoreDamaged
+from dpip.store.content_store import StoreDamaged, may_rebuild, rebuild_archive
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
 
-    from dpip.base.timeouts import Timeouts
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.files.partial_download import Editions, PartialDownload
     from dpip.cache.protocols import FetcherOf, FileFetcher
-    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive import StoredArchive
+    from dpip.ipfs.disk import Archives
     from dpip.simple.client import FileStream
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
@@ -86,32 +86,23 @@ STORE_PAUSE = 30.0
 
 
 class Files:
-    """The FileSource of a node: stored archives first, then downloads."""
+    """The FileSource of a node: stored archives first, then downloads.
+
+    `contents` are the archives of the downloader, with those that are kept as chunks.
+    """
 
     def __init__(
-        self,
-        *,
-        archives: ArchiveStore,
-        catalog: Catalog,
-        downloader: Downloader,
-        fetcher_of: FetcherOf,
-        offline: bool,
-        timeouts: Timeouts,
-        rebuild_archive: Callable[[str], StoredArchive | None] = lambda _: None,
-        may_rebuild: Callable[[str], bool] = lambda _: True,
-        on_use: Callable[[str], None] = lambda _: None,
+        self, contents: Archives, downloader: Downloader, fetcher_of: FetcherOf, *, offline: bool
     ) -> None:
         self.metadata_peers: MetadataPeers | None = None
-        self._archives = archives
-        self._catalog = catalog
+        self.used: set[str] = set()
+        """The archives that were served since their use was last written."""
+        self._contents = contents
+        self._archives = contents.files
+        self._catalog = downloader.catalog
         self._downloader = downloader
         self._fetcher_of = fetcher_of
         self._offline = offline
-        self._timeouts = timeouts
-        self._rebuild_archive = rebuild_archive
-        self._may_rebuild = may_rebuild
-        """Spares a new file the thread for `rebuild_archive`."""
-        self._on_use = on_use
         self._requested: FileRecord | None = None
         """Set by `for_file`, as are the next three."""
         self._waiter = Waiter.CLIENT
@@ -160,14 +151,14 @@ class Files:
         # Hashing a file for each request would be slow, but a truncated one shows by its size.
         if found is None or found.size != self._size(found):
             return None
-        self._on_use(found.sha256)
+        self.used.add(found.sha256)
         return self._edition(key, found)
 
     async def is_other_than(self, sha256: str, path: DigestPath) -> bool:
         """Return whether a file is stored, and is not shown to have the digest in a URL."""
 
         def digest() -> str | None:
-            found = self._archives.find(sha256) or self._rebuild_archive(sha256)
+            found = self._archives.find(sha256) or rebuild_archive(self._contents, sha256)
             if found is None:
                 return None
             with found.open() as file:
@@ -367,7 +358,7 @@ class Files:
 
     async def _is_readable(self, archive: StoredArchive) -> bool:
         try:
-            async with asyncio.timeout(self._timeouts.object_store):
+            async with asyncio.timeout(self._downloader.timeouts.object_store):
                 # The last byte, because any other read fetches more than it needs.
                 await asyncio.to_thread(archive.read, max(0, archive.size - 1))
         except (RemoteStoreError, TimeoutError) as error:
@@ -496,9 +487,10 @@ class Files:
         if record.sha256 is None or self._must_download:
             return None
         try:
-            if not self._may_rebuild(record.sha256):
+            # This spares a new file the thread.
+            if not may_rebuild(self._contents, record.sha256):
                 return None
-            found = await asyncio.to_thread(self._rebuild_archive, record.sha256)
+            found = await asyncio.to_thread(rebuild_archive, self._contents, record.sha256)
         except StoreDamaged as error:
             log.warning(
                 "cannot rebuild %s: %s",

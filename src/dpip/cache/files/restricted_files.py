@@ -47,7 +47,6 @@ if TYPE_CHECKING:
     from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.disk import Archives
     from dpip.simple.routing import Routes
-    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.databases import Databases
 
@@ -110,16 +109,15 @@ class PrivateFiles:
 
     def __init__(
         self,
-        catalog: Catalog,
+        databases: Databases,
         archives: Archives,
         is_private: Callable[[str], bool],
         owner_files: OwnerFiles,
-        reader_files: ReaderFiles,
     ) -> None:
-        self._reader_files = reader_files
+        self._reader_files = ReaderFiles(databases.home.root)
         self.owner_files = owner_files
         """They are private too, and not even for readers."""
-        self._catalog = catalog
+        self._catalog = databases.catalog
         self._archives = archives
         self._is_private_project = is_private
         self.is_public_index: Callable[[str], bool] = lambda _: False
@@ -141,20 +139,16 @@ class PrivateFiles:
         """Routes whose files are in `_keys`, as ranges of names."""
         self._everything = False
         """Whether all projects are private, because the default source is not the public index."""
-        self.add(reader_files)
+        self.add(self._reader_files)
+        self.add(databases.state.uploaded_hashes())
 
     @classmethod
     def of(cls, databases: Databases, archives: Archives) -> PrivateFiles:
         """Return the private files of a home, by its present routes and uploads."""
-        routes, home = databases.routes(), databases.home.root
+        routes, owner_files = databases.routes(), OwnerFiles(databases.home.root)
         files = cls(
-            databases.catalog,
-            archives,
-            lambda name: routes.source_of(name) != DEFAULT_SOURCE,
-            OwnerFiles(home),
-            ReaderFiles(home),
+            databases, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE, owner_files
         )
-        files.add(databases.state.uploaded_hashes())
         files.add_routes(routes)
         return files
 
