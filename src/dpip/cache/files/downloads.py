@@ -311,7 +311,7 @@ class Downloader:
         transfer = FileTransfer(request, readers, download, self.editions, self.timeouts)
         stored, sizes = None, transfer.sizes
         try:
-            stored = await self._transfer(request.record, download, transfer)
+            stored = await self._transfer(transfer)
             # What an earlier download has left counts for the source that completed it.
             sizes[transfer.source] += stored.size - sizes.total()
         finally:
@@ -323,14 +323,13 @@ class Downloader:
         log.debug("%s: bytes by source: %s; %s", request.record.filename, dict(sizes), reason)
         return stored
 
-    async def _transfer(
-        self, record: FileRecord, download: PartialDownload, transfer: FileTransfer
-    ) -> StoredArchive:
+    async def _transfer(self, transfer: FileTransfer) -> StoredArchive:
         """Store a file; start again if it is wrong, as long as no client would notice."""
+        record, download = transfer.record, transfer.download
         download.resumed = transfer.path.exists()
         if not record.is_verifiable and download.resumed:
             # Without a hash, nothing proves that the old part belongs to the same file.
-            await self._drop_part(record, download)
+            await self._drop_part(transfer)
         for attempt in range(1, MAX_ATTEMPTS + 1):
             sent = ""
             try:
@@ -338,15 +337,15 @@ class Downloader:
                     found = await transfer.run()
                 if not isinstance(found, StoredCopy):
                     sent = found.sha256
-                    return await self._store(record, found, transfer)
+                    return await self._store(transfer, found)
                 # Another home has put the file into the shared bucket, so nothing was transferred.
-                await self._record(record, found.archive, found.cid, transfer)
+                await self._record(transfer, found.archive, found.cid)
             except UpstreamInvalid as error:
                 # Decided first, because `_drop_part` forgets that the download was resumed.
-                again = attempt < MAX_ATTEMPTS and self._may_retry(record, download, error)
+                again = attempt < MAX_ATTEMPTS and self._may_retry(transfer, error)
                 if not download.has_readers:
                     download.restart()
-                await self._drop_part(record, download)
+                await self._drop_part(transfer)
                 if not again:
                     if is_retryable(error):
                         await self._note_invalid(record, error, sent)
@@ -355,26 +354,25 @@ class Downloader:
                 return found.archive
         raise AssertionError("the last try returns or raises")
 
-    def _may_retry(
-        self, record: FileRecord, download: PartialDownload, error: UpstreamInvalid
-    ) -> bool:
+    def _may_retry(self, transfer: FileTransfer, error: UpstreamInvalid) -> bool:
         """Return whether a wrong file is downloaded again for the clients that wait for it."""
-        if download.has_readers:
+        if transfer.download.has_readers:
             # They have a beginning that may be wrong, so their responses have to fail.
             return False
-        if download.resumed:
+        if transfer.download.resumed:
             # The fault may be in the part that was on disk, and not upstream's.
             return True
         # A wrong hash may be a flipped bit, but a file above the size limit stays too large. One
         # that was wrong for the last request too is probably wrong at its host.
-        return is_retryable(error) and _origin_id(record) not in self._invalid
+        return is_retryable(error) and _origin_id(transfer.record) not in self._invalid
 
-    async def _drop_part(self, record: FileRecord, download: PartialDownload) -> None:
+    async def _drop_part(self, transfer: FileTransfer) -> None:
         """Delete a partial file that is wrong or unused; clients may have received bytes of it."""
+        download = transfer.download
         if download.resumed or download.has_readers:
             await self.editions.increment(download.key)
         download.resumed = False
-        await asyncio.to_thread(delete_part, self._part(record))
+        await asyncio.to_thread(delete_part, transfer.path)
 
     async def _note_invalid(self, record: FileRecord, error: UpstreamInvalid, sent: str) -> None:
         """Remember that upstream's file has a wrong hash, to wait longer before each retry.
@@ -394,18 +392,15 @@ class Downloader:
         if previous and record.index_url in BY_URL and previous.sent == record.sha256:
             # The failures were those of callers with a wrong hash, and this one has the right one.
             return None
-        seconds = previous.retry_in(self._now()) if previous else 0.0
-        if previous is None or seconds <= 0:
+        if previous is None or (seconds := previous.retry_in(self._now())) <= 0:
             return None
         return UpstreamInvalid(
             f"{previous.message}. Repeated failures: next attempt in {seconds:.0f} s"
         )
 
-    async def _store(
-        self, record: FileRecord, found: Transferred, transfer: FileTransfer
-    ) -> StoredArchive:
+    async def _store(self, transfer: FileTransfer, found: Transferred) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
-        part, sha256 = transfer.path, found.sha256
+        record, part, sha256 = transfer.record, transfer.path, found.sha256
         detail, path, blake2b = "", record.digest_path, found.blake2b
         if record.required_blake2b and not blake2b and not transfer.is_from_origin:
             # It was left for later, but only the bytes of the URL itself need no such proof.
@@ -434,7 +429,7 @@ class Downloader:
                 fault="wrong-hash",
             )
         self._invalid.pop(_origin_id(record), None)
-        await self._serve_before_storing(record, transfer)
+        await self._serve_before_storing(transfer)
         if path is not None and path.blake2b == blake2b:
             marking = self.catalog.set_mark(path.key, sha256)
             if record.is_known_by_digest:
@@ -445,15 +440,15 @@ class Downloader:
         if self._private_files is not None:
             await self._private_files.before_storing(record, sha256)
         with disk_errors(part):
-            whole = await self._put(record, part, sha256)
-        await self._record(record, whole, found.cid, transfer)
+            whole = await self._put(transfer, sha256)
+        await self._record(transfer, whole, found.cid)
         if found.cid is None:
             self._start_follow_up(self._hash_later(sha256))
         return whole
 
-    async def _serve_before_storing(self, record: FileRecord, transfer: FileTransfer) -> None:
+    async def _serve_before_storing(self, transfer: FileTransfer) -> None:
         """If only the tools of commands wait for a verified file, let them have it first."""
-        download = self._running[_download_id(record)]
+        record, download = transfer.record, transfer.download
         # Other files have to be in the catalog first: rules look up their hash there, and the
         # warning about a deleted file their source.
         if download in self._for_commands and record.sha256 and transfer.is_from_origin:
@@ -461,9 +456,9 @@ class Downloader:
             if not transfer.has_peers:
                 await self._until_received.wait(self.timeouts.postponed_file)
 
-    async def _put(self, record: FileRecord, part: Path, sha256: str) -> StoredArchive:
+    async def _put(self, transfer: FileTransfer, sha256: str) -> StoredArchive:
         """Move a verified file into the store. Clients do not wait for a slow upload."""
-        download = self._running[_download_id(record)]
+        record, download, part = transfer.record, transfer.download, transfer.path
         loop, size = asyncio.get_running_loop(), part.stat().st_size
         # If the store is a bucket, `put` is an upload, during which installers could time out.
         timer = loop.call_later(self.timeouts.storing, download.release, part, size)
@@ -473,13 +468,9 @@ class Downloader:
         finally:
             timer.cancel()
 
-    async def _record(
-        self, record: FileRecord, file: StoredArchive, cid: str | None, transfer: FileTransfer
-    ) -> None:
-        origin = transfer.source
-        stored = ArchiveRecord(
-            file.sha256, record.filename, file.size, cid=cid, origin=origin, stored_at=self._now()
-        )
+    async def _record(self, transfer: FileTransfer, file: StoredArchive, cid: str | None) -> None:
+        record, origin = transfer.record, transfer.source
+        stored = ArchiveRecord(file.sha256, record.filename, file.size, cid, origin, self._now())
         # A page says which file a URL has. Without one, only a lock file does, which any repository
         # may bring along. So that counts for later requests only if the URL has sent every byte.
         is_from_url = record.index_url not in BY_URL or {origin, *+transfer.sizes} == {ORIGIN}

@@ -50,7 +50,6 @@ from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavai
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from pathlib import Path
 
     from dpip.base.timeouts import Timeouts
     from dpip.cache.files.partial_download import Editions, PartialDownload
@@ -94,9 +93,11 @@ class FileTransfer:
         timeouts: Timeouts,
     ) -> None:
         self._request = request
-        self._record = request.record
+        self.record = request.record
+        self.path = request.path
+        """The partial file."""
         self._readers = readers
-        self._download = download
+        self.download = download
         self._editions = editions
         self._timeouts = timeouts
         self._writer: PartWriter
@@ -112,11 +113,6 @@ class FileTransfer:
         self._has_failed_before = False
         self.sizes: Counter[str] = Counter()
         """The bytes that each source has added to the file, by its name."""
-
-    @property
-    def path(self) -> Path:
-        """The partial file."""
-        return self._request.path
 
     @property
     def source(self) -> str:
@@ -165,18 +161,18 @@ class FileTransfer:
             await self._writer.close()
         # The preview came by a request of its own, so the hash does not cover it. If it differs,
         # clients have a wrong beginning, and must not get the end.
-        if not self._download.matches_preview(self._request.path):
-            message = f"{self._record.filename}: a range from the index differs from the file"
+        if not self.download.matches_preview(self.path):
+            message = f"{self.record.filename}: a range from the index differs from the file"
             raise UpstreamInvalid(message, retry_after=0)
         return found
 
     def _new_writer(self) -> PartWriter:
-        has_digest = self._record.digest_path is not None
-        return PartWriter(self._request.path, self._download.advance, with_blake2b=has_digest)
+        has_digest = self.record.digest_path is not None
+        return PartWriter(self.path, self.download.advance, with_blake2b=has_digest)
 
     async def _resume(self) -> None:
         """Take over what an earlier download has left, and decide how soon clients may read."""
-        download, writer = self._download, self._writer
+        download, writer = self.download, self._writer
         await writer.resume()
         if writer.found is PartState.DAMAGED:
             # A client of the earlier download may have bytes that can no longer be verified.
@@ -204,7 +200,7 @@ class FileTransfer:
                 if self._reader.is_trusted and not self._writer.has_untrusted:
                     # No peer can be to blame. `Downloader` checks the hash.
                     return None
-                if self._record.matches(await self._writer.sha256(), self._writer.blake2b):
+                if self.record.matches(await self._writer.sha256(), self._writer.blake2b):
                     return None
             except UpstreamInvalid:
                 # Untrusted bytes may have led beyond the end of the file.
@@ -215,10 +211,10 @@ class FileTransfer:
             for reader in self._readers:
                 reader.reject()
             await self.discard()
-            if self.position and not self._download.has_readers:
+            if self.position and not self.download.has_readers:
                 # What is left of an earlier attempt may be the wrong part. After this error,
                 # `Downloader` deletes it.
-                raise UpstreamInvalid(f"{self._record.filename}: hash mismatch", retry_after=0)
+                raise UpstreamInvalid(f"{self.record.filename}: hash mismatch", retry_after=0)
 
     async def _ask_sources(self) -> StoredCopy | None:
         """Ask the sources in order, until one says that the file is complete.
@@ -228,7 +224,7 @@ class FileTransfer:
         """
         for last_resort in (False, True):
             for reader in self._readers:
-                if self.position and self.position == self._record.size:
+                if self.position and self.position == self.record.size:
                     # All bytes are here, though no source has said so: a peer has gone after
                     # its last one, say. There is no range left to request.
                     return None
@@ -244,7 +240,7 @@ class FileTransfer:
                 if outcome:
                     return None
         # The last error is usually that of upstream, which the tool would have got without dpip.
-        no_source = FileNotFound(f"no source has {self._record.filename}")
+        no_source = FileNotFound(f"no source has {self.record.filename}")
         raise next(reversed(self._errors.values()), no_source)
 
     def _may_ask(self, reader: BlobReader, *, last_resort: bool) -> bool:
@@ -302,11 +298,11 @@ class FileTransfer:
         minutes. A single byte now and then is enough to keep it waiting.
         """
         await asyncio.sleep(self._timeouts.unverified_file)
-        download = self._download
+        download = self.download
         # Clients have all trusted bytes but the last one, which is always held back.
         offset = max(0, download.written - 1)
         # Enough for two minutes, and one more for each megabyte of the file.
-        size = self._record.size or self._request.max_size
+        size = self.record.size or self._request.max_size
         length = min(PREVIEW_BYTES, 256 + size // 2**13)
 
         sample = None
@@ -325,7 +321,7 @@ class FileTransfer:
             # No trusted source answers, or it has had its turn. It would not help to give up.
             await asyncio.Event().wait()
         elif sample.offset == offset:
-            download.start(self._request.path, sample.size)
+            download.start(self.path, sample.size)
             # Without the last byte of the sample, which may be the last one of the file.
             for count in range(1, len(sample.data)):
                 download.set_preview(offset, sample.data[:count])
@@ -342,7 +338,7 @@ class FileTransfer:
             return
         if size is not None and self.is_from_origin:
             self._expect_from_origin(size)
-        self._download.start(self._request.path, size)
+        self.download.start(self.path, size)
 
     def _expect_from_origin(self, size: int) -> None:
         """Leave out what would only delay the clients of a file that its own URL sends."""
@@ -350,12 +346,12 @@ class FileTransfer:
         if self._request.may_hash_later and size > HASHED_LATER:
             self._writer.leave_out_cid()
             # Peers may ask for the file by this digest as soon as it is stored.
-            if self._record.sha256 is not None and not self.has_peers:
+            if self.record.sha256 is not None and not self.has_peers:
                 self._writer.leave_out_blake2b()
-        if not self._has_failed_before and size > FAST_DOWNLOAD * self._download.check_delay:
+        if not self._has_failed_before and size > FAST_DOWNLOAD * self.download.check_delay:
             # It will not be verified by then. uv begins with its largest wheels, and would only
             # be kept from unpacking them.
-            self._download.check_delay = 0.0
+            self.download.check_delay = 0.0
 
     async def write(self, data: bytes) -> None:
         """Append bytes of the current source; see `Sink`."""

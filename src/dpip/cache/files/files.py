@@ -31,7 +31,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
-from cachetools import LRUCache
+from cachetools import FIFOCache, LRUCache
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.cache.files.archive_metadata import (
@@ -64,7 +64,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
 
     from dpip.cache.files.downloads import Downloader
-    from dpip.cache.files.partial_download import Editions, PartialDownload
+    from dpip.cache.files.partial_download import PartialDownload
     from dpip.cache.protocols import FetcherOf, FileFetcher
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archives
@@ -83,6 +83,7 @@ MAX_UNSTORED = 1000
 """Files that are not stored, and whose size is cached in memory."""
 STORE_PAUSE = 30.0
 """Seconds after a failure of a remote store in which upstream is asked first."""
+_DAMAGED = {"fault": "damaged-file"}
 
 
 class Files:
@@ -108,7 +109,7 @@ class Files:
         self._waiter = Waiter.CLIENT
         self._must_download = self._relays_metadata = False
         self._store_paused_until = 0.0
-        self._sizes: dict[str, int] = {}
+        self._sizes: FIFOCache[str, int] = FIFOCache(MAX_CACHED)
         """What the catalog says, by SHA-256."""
         self._unstored_sizes: LRUCache[str, int] = LRUCache(MAX_UNSTORED)
         """By URL."""
@@ -182,31 +183,18 @@ class Files:
         if self._must_download:
             return None
         found = self._archives.find(key, filename)
-        if found is not None:
-            return found
-        if not key.startswith("url-"):
-            return None
-        # The store is by hash. The catalog knows it if the file has been downloaded before.
-        record = self._find(key, filename)
-        if record is None or record.sha256 is None:
-            return None
-        return self._archives.find(record.sha256, filename)
+        if found is None and key.startswith("url-"):
+            # The store is by hash. The catalog knows it if the file has been downloaded before.
+            record = self._find(key, filename)
+            if record is not None and record.sha256 is not None:
+                return self._archives.find(record.sha256, filename)
+        return found
 
     def _size(self, found: StoredArchive) -> int:
         """Return the expected size of a stored file: the catalog's, if it has one."""
-        size = self._sizes.get(found.sha256)
-        if size is None:
-            known = self._catalog.archive(found.sha256)
-            if known is None:
-                return found.size
-            size = known.size
-            self._cache_size(found.sha256, size)
-        return size
-
-    def _cache_size(self, sha256: str, size: int) -> None:
-        self._sizes[sha256] = size
-        if len(self._sizes) > MAX_CACHED:
-            del self._sizes[next(iter(self._sizes))]
+        if found.sha256 not in self._sizes and (known := self._catalog.archive(found.sha256)):
+            self._sizes[found.sha256] = known.size
+        return self._sizes.get(found.sha256, found.size)
 
     async def _drop_damaged(self, key: str, filename: str) -> None:
         """Delete a stored file of the wrong size, so that it is downloaded again.
@@ -217,16 +205,11 @@ class Files:
         if found is None or found.size == (size := self._size(found)):
             return
         if await asyncio.to_thread(found.hash) == found.sha256:
-            self._cache_size(found.sha256, found.size)
+            self._sizes[found.sha256] = found.size
         elif self._find_stored(key, filename) == found:
             # Not replaced by the right file in the meantime.
-            log.error(
-                "%s is damaged: %d bytes, expected %d",
-                filename,
-                found.size,
-                size,
-                extra={"fault": "damaged-file"},
-            )
+            text = "%s is damaged: %d bytes, expected %d"
+            log.error(text, filename, found.size, size, extra=_DAMAGED)
             with contextlib.suppress(OSError):
                 self._archives.delete(found.sha256)
 
@@ -299,7 +282,9 @@ class Files:
                 # The host sends no ranges. HEAD still gets the size, but no offer of ranges.
                 if not must_ask:
                     raise
-                size = record.size or await _announced_size(host, record.url)
+                if not (size := record.size):
+                    async with host.open_file(record.url) as stream:
+                        size = stream.size
                 return None if size is None else UnstoredFile(size, None)
         if size is None:
             return None
@@ -368,13 +353,45 @@ class Files:
         return True
 
     async def _stream_unstored(self, record: FileRecord, reason: str) -> ArrivingFile:
+        """Return a file as upstream sends it; the end is held back until the hash is verified.
+
+        It cannot be resumed, so that clients do not join parts of two unverified transfers. After a
+        failure the file gets a new edition.
+        """
         if record.is_known_by_digest:
             # Rules about its SHA-256 could not be applied. The caller gets that from the page.
             raise FileNotFound(f"{record.filename} cannot be stored: {reason}")
         log.warning("%s is forwarded without storing it: %s", record.filename, reason)
-        return await stream_unstored(
-            self._fetcher_of(record.project), record, self._downloader.editions
-        )
+        opened: list[FileStream] = []
+        chunks = self._checked(record, opened)
+        # Errors up to the first chunk are raised here, while they can still become a status.
+        await anext(chunks)
+        return ArrivingFile(chunks, opened[0].size, record.key, resumable=False)
+
+    async def _checked(self, record: FileRecord, opened: list[FileStream]) -> AsyncGenerator[bytes]:
+        """Yield a file one chunk behind upstream, and the last chunk only if the hash is right."""
+        digest, pending, has_sent_unverified = hashlib.sha256(), b"", False
+        try:
+            async with self._fetcher_of(record.project).open_file(record.url) as stream:
+                opened.append(stream)
+                async for chunk in stream.chunks:
+                    # The first yield is empty, and tells the caller that upstream responds. An
+                    # empty file has no end to hold back, so it must be refused before.
+                    has_sent_unverified = has_sent_unverified or bool(pending)
+                    yield pending
+                    digest.update(chunk)
+                    pending = chunk
+                if not pending or record.sha256 not in {None, digest.hexdigest()}:
+                    raise UpstreamInvalid(
+                        f"{record.filename} is empty, or its SHA-256 differs from the index",
+                        retry_after=0,
+                    )
+                has_sent_unverified = False
+                yield pending
+        finally:
+            # Also if the client has gone: it may come back for the rest once the file is stored.
+            if has_sent_unverified:
+                await self._downloader.editions.increment(record.key)
 
     async def metadata(self, key: str, filename: str) -> bytes:
         """Return the METADATA bytes of a wheel; concurrent requests share the work."""
@@ -429,9 +446,7 @@ class Files:
         if self._offline:
             return None
         try:
-            return await self._fetcher_of(record.project).read(
-                metadata_url(record.url), MAX_METADATA
-            )
+            return await self._read_sidecar(record)
         except AccessDenied:
             # A refused login is no outage. The tool must hear of it, and not get a stored copy.
             raise
@@ -492,12 +507,7 @@ class Files:
                 return None
             found = await asyncio.to_thread(rebuild_archive, self._contents, record.sha256)
         except StoreDamaged as error:
-            log.warning(
-                "cannot rebuild %s: %s",
-                record.filename,
-                error.message,
-                extra={"fault": "damaged-file"},
-            )
+            log.warning("cannot rebuild %s: %s", record.filename, error.message, extra=_DAMAGED)
             return None
         if found is None or found.size != self._size(found):
             return None
@@ -532,17 +542,13 @@ class Files:
         try:
             return await self._read_metadata(key, filename)
         except NotAWheel:
-            await self._withdraw_metadata(key, filename)
+            # Stop offering a metadata file, because installers fail if a promised one is missing.
+            # With a hash, the promise is that of the index, or it is withdrawn already.
+            record = self._find(key, filename)
+            if record is not None and record.metadata_sha256 is None:
+                with contextlib.suppress(DiskFull, HomeNotWritable):
+                    await asyncio.wrap_future(self._catalog.correct_metadata(record, None))
             raise
-
-    async def _withdraw_metadata(self, key: str, filename: str) -> None:
-        """Stop offering a metadata file, because installers fail if a promised file is missing."""
-        record = self._find(key, filename)
-        # With a hash, the promise is that of the index, or the metadata is withdrawn already.
-        if record is None or record.metadata_sha256 is not None:
-            return
-        with contextlib.suppress(DiskFull, HomeNotWritable):
-            await asyncio.wrap_future(self._catalog.correct_metadata(record, None))
 
     async def any_metadata(self, key: str, filename: str) -> bytes:
         """Return the metadata of a listed wheel or source distribution.
@@ -612,30 +618,26 @@ class Files:
             body = await self.metadata_peers(record)
         if body is not None:
             return body
-        if self._offline:
-            # The wheel may still be rebuilt from chunks, or come from a peer.
-            return await self._metadata_from_file(record)
-        try:
-            return await self._metadata_by_range(record)
-        except (FileNotFound, UpstreamInvalid, UpstreamUnavailable):
-            # Also after NotAWheel: only the whole file can be verified. A file that its host has
-            # deleted may be rebuilt from chunks, or come from a peer.
-            return await self._metadata_from_file(record)
+        if not self._offline:
+            # NotAWheel is among these: only the whole file can be verified.
+            with contextlib.suppress(FileNotFound, UpstreamInvalid, UpstreamUnavailable):
+                return await self._metadata_by_range(record)
+        # Offline, or if its host has deleted it, a wheel may still come from chunks or a peer.
+        whole = await self._rebuild(record) or await self._fetch(record).wait_finished()
+        return await asyncio.to_thread(read_wheel_metadata, record.filename, whole)
 
     async def _fetch_sidecar(self, record: FileRecord) -> bytes | None:
         """Return upstream's metadata file, or None if it is unavailable or wrong twice."""
-        expected = record.metadata_sha256
         # A file that was damaged on its way is usually right the second time.
-        for _ in range(2):
-            try:
-                body = await self._fetcher_of(record.project).read(
-                    metadata_url(record.url), MAX_METADATA
-                )
-            except DpipError:
-                return None
-            if _is_metadata(body, expected):
-                return body
+        with contextlib.suppress(DpipError):
+            for _ in range(2):
+                body = await self._read_sidecar(record)
+                if _is_metadata(body, record.metadata_sha256):
+                    return body
         return None
+
+    async def _read_sidecar(self, record: FileRecord) -> bytes:
+        return await self._fetcher_of(record.project).read(metadata_url(record.url), MAX_METADATA)
 
     async def _metadata_by_range(self, record: FileRecord) -> bytes:
         upstream = self._fetcher_of(record.project)
@@ -652,16 +654,6 @@ class Files:
 
         return await read_remote_metadata(record.filename, size, read)
 
-    async def _metadata_from_file(self, record: FileRecord) -> bytes:
-        whole = await self._rebuild(record) or await self._fetch(record).wait_finished()
-        return await asyncio.to_thread(read_wheel_metadata, record.filename, whole)
-
-
-async def _announced_size(host: FileFetcher, url: str) -> int | None:
-    """Return the size in the headers of a file, and hang up."""
-    async with host.open_file(url) as stream:
-        return stream.size
-
 
 def _has_hash(body: bytes, sha256: str | None) -> bool:
     return sha256 is not None and hashlib.sha256(body).hexdigest() == sha256.lower()
@@ -672,46 +664,3 @@ def _is_metadata(body: bytes, sha256: str | None) -> bool:
         return _has_hash(body, sha256)
     # All metadata has the field Name, which an empty body or an error page hardly has.
     return b"name:" in body.lower()
-
-
-async def stream_unstored(
-    upstream: FileFetcher, record: FileRecord, editions: Editions
-) -> ArrivingFile:
-    """Return a file as upstream sends it; the end is held back until the hash is verified.
-
-    It cannot be resumed, so that clients do not join parts of two unverified transfers. After a
-    failure the file gets a new edition.
-    """
-    opened: list[FileStream] = []
-    chunks = _checked(upstream, record, editions, opened)
-    # Errors up to the first chunk are raised here, while they can still become a status.
-    await anext(chunks)
-    return ArrivingFile(chunks, opened[0].size, record.key, resumable=False)
-
-
-async def _checked(
-    upstream: FileFetcher, record: FileRecord, editions: Editions, opened: list[FileStream]
-) -> AsyncGenerator[bytes, None]:
-    """Yield a file one chunk behind upstream, and the last chunk only if the hash is right."""
-    digest, pending, has_sent_unverified = hashlib.sha256(), b"", False
-    try:
-        async with upstream.open_file(record.url) as stream:
-            opened.append(stream)
-            async for chunk in stream.chunks:
-                # The first yield is empty, and tells `stream_unstored` that upstream responds. An
-                # empty file has no end to hold back, so it must be refused before.
-                has_sent_unverified = has_sent_unverified or bool(pending)
-                yield pending
-                digest.update(chunk)
-                pending = chunk
-            if not pending or record.sha256 not in {None, digest.hexdigest()}:
-                raise UpstreamInvalid(
-                    f"{record.filename} is empty, or its SHA-256 differs from the index",
-                    retry_after=0,
-                )
-            has_sent_unverified = False
-            yield pending
-    finally:
-        # Also if the client has gone: it may come back for the rest once the file is stored.
-        if has_sent_unverified:
-            await editions.increment(record.key)

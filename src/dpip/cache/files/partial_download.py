@@ -131,9 +131,7 @@ class PartialDownload:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait):
                     await changed.wait()
-        if isinstance(self._outcome, DpipError):
-            raise self._outcome
-        return self._outcome
+        return await self.wait_finished()
 
     def _may_be_read_unverified(self) -> bool:
         """Return whether clients get bytes after `check_delay`, without waiting for the hash."""
@@ -418,26 +416,19 @@ class PartWriter:
                 data = b"".join(self._waiting)
                 self._waiting, self._waiting_size = [], 0
                 self._has_room.set()
-                await self._write_and_hash(data)
+                if self._written + len(data) <= HASHED_AT_ONCE:
+                    self._append_and_hash(data)
+                else:
+                    await asyncio.to_thread(self._append_and_hash, data)
+                self._written += len(data)
+                self._advanced(self._trusted_part(self._written))
         finally:
             # Also after an error, or `write` would wait for ever.
             self._has_room.set()
 
-    async def _write_and_hash(self, data: bytes) -> None:
-        if self._written + len(data) <= HASHED_AT_ONCE:
-            self._append_and_hash(data)
-        else:
-            await asyncio.to_thread(self._append_and_hash, data)
-        self._written += len(data)
-        self._advanced(self._trusted_part(self._written))
-
     def _trusted_part(self, size: int) -> int:
         """Return how many of the first `size` bytes come before the first untrusted one."""
         return size if self._first_untrusted is None else min(size, self._first_untrusted)
-
-    def _append_and_hash(self, data: bytes) -> None:
-        self._append(data)
-        self._hash(data)
 
     def _hash(self, data: bytes) -> None:
         # Leaves are hashed in threads of their own: start them first.
@@ -445,7 +436,7 @@ class PartWriter:
             if hasher is not None:
                 hasher.update(data)
 
-    def _append(self, data: bytes) -> None:
+    def _append_and_hash(self, data: bytes) -> None:
         view = memoryview(data)
         # The untrusted bytes may begin before this batch, in it, or not at all.
         trusted_end = self._trusted_part(self._written + len(data))
@@ -457,6 +448,7 @@ class PartWriter:
             # A file that is complete with its first batch will not be resumed.
             if trusted and len(trusted) != self.size:
                 self._open_checksums().write(_SUM.pack(len(trusted), zlib.crc32(trusted)))
+        self._hash(data)
 
 
 def _open_part(path: Path) -> BinaryIO:
