@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import os
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +23,6 @@ from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
 from dpip.store.bytecode import BytecodeStore
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import limit_of, maintain, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
@@ -182,8 +180,8 @@ def test_a_round_follows_a_download_that_leaves_the_totals_as_they_were(
         catalog = databases.catalog
         maintenance = StoreMaintenance(
             Settings(home=tmp_path, timeouts=patient(quiet_store=0)),
-            partial(totals, catalog),
-            partial(additions, catalog),
+            catalog.totals,
+            catalog.additions,
         )
         monkeypatch.setattr(maintenance, "_round", run_round)
         for downloads in (1, 2):

@@ -82,7 +82,9 @@ def test_page_that_cannot_be_stored_stays_in_memory_and_does_not_affect_others(
     with pytest.raises(NotStorable):
         bad.result(60)
     assert [name for _, name in catalog.changed_since(0)] == ["b"]
-    assert catalog.listings(key(1)) == [("a", "a-1.tar.gz")]
+    assert [(f.project, f.filename) for f in catalog.files_with_key(key(1))] == [
+        ("a", "a-1.tar.gz")
+    ]
 
 
 def test_large_page_needs_no_row_for_each_file(catalog: Catalog) -> None:
@@ -120,7 +122,7 @@ def test_indexes_share_archives_but_no_pages_or_metadata(catalog: Catalog) -> No
     put(other, page_of("a", 1))
     other.put_metadata(key(1), b"Name: forged").result(60)
     other.put_archive(ArchiveRecord(key(1), "a-1.tar.gz", 1, None, "upstream", 1.0)).result(60)
-    assert (catalog.page("a"), catalog.listings(key(1)), catalog.metadata(key(1))) == (
+    assert (catalog.page("a"), catalog.files_with_key(key(1)), catalog.metadata(key(1))) == (
         None,
         [],
         None,

@@ -14,7 +14,6 @@ from dpip.home import CATALOG_FORMAT, OLDEST_CATALOG_FORMAT
 from dpip.simple.model import Project
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
-from dpip.store.catalog.totals import totals
 from dpip.store.sqlite import DatabaseTooNew
 
 
@@ -54,10 +53,10 @@ def test_totals_are_updated(tmp_path: Path) -> None:
     for sha256, size in (("1", 10), ("2", 5), ("1", 10)):
         record = ArchiveRecord(sha256 * 64, "f.whl", size, None, "upstream", 1.0)
         catalog.put_archive(record).result()
-    assert totals(catalog) == {"pages": 2, "archives": 2, "archive_bytes": 15}
+    assert catalog.totals() == {"pages": 2, "archives": 2, "archive_bytes": 15}
     catalog.put_absence(PageRecord("a", 2.0, absent=True)).result()
     catalog.drop_archive("1" * 64).result()
-    assert totals(catalog) == {"pages": 1, "archives": 1, "archive_bytes": 5}
+    assert catalog.totals() == {"pages": 1, "archives": 1, "archive_bytes": 5}
     catalog.close()
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.http.public_hosts import PublicHosts
@@ -24,7 +23,6 @@ from dpip.node.pages import Pages
 from dpip.node.readiness import Readiness
 from dpip.node.rules import ReleaseRules
 from dpip.node.supervisor import Supervisor
-from dpip.store.catalog.totals import additions, totals
 from dpip.store.stores import save_index_url
 
 if TYPE_CHECKING:
@@ -95,6 +93,4 @@ class NodeCore:
 
         # Upkeep
         self.readiness = Readiness(settings, index, self.supervisor)
-        self.maintenance = StoreMaintenance(
-            settings, partial(totals, catalog), partial(additions, catalog)
-        )
+        self.maintenance = StoreMaintenance(settings, catalog.totals, catalog.additions)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import sqlite3
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
 from dpip.base.system import databases
@@ -44,7 +44,7 @@ class DatabaseBusy(DpipError):
 
 
 def open_database(
-    path: Path, format_: databases.DatabaseFormat, *, repair: bool = True, synchronous: str = "FULL"
+    path: Path, format_: databases.DatabaseFormat, *, repair: bool = True
 ) -> tuple[sqlite3.Connection, Path | None]:
     """Open or create a database; also return the new path of a damaged one that was replaced.
 
@@ -54,8 +54,8 @@ def open_database(
     try:
         prepare(path.parent)
         if not repair:
-            return databases.connect(path, format_, synchronous=synchronous), None
-        connection, aside = databases.connect_or_replace(path, format_, synchronous=synchronous)
+            return databases.connect(path, format_), None
+        connection, aside = databases.connect_or_replace(path, format_)
     except databases.FormatTooNew as error:
         raise DatabaseTooNew(str(error)) from None
     except databases.FormatTooOld as error:
@@ -78,7 +78,7 @@ def handle_sqlite_error(error: sqlite3.Error, path: Path) -> DpipError:
 
 def from_sqlite(error: sqlite3.Error, path: Path) -> DpipError:
     """Return the DpipError for an SQLite error of the database at `path`."""
-    code: Any = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if databases.is_full(error, path):
         return DiskFull(f"no room left for {path}")
     if code in {sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR}:

@@ -100,13 +100,11 @@ class State:
                 raise StateLost(f"{self._path} is missing or empty; it lists the private names")
             return _DDL
 
-        format_ = DatabaseFormat(STATE_FORMAT, schema, TABLES, has_log=False)
+        # With FULL, SQLite does not sync the deletion of its rollback journal, and a power cut
+        # undoes the last commit.
+        format_ = DatabaseFormat(STATE_FORMAT, schema, TABLES, "DELETE", synchronous="EXTRA")
         with _damage_as_loss():
-            # With FULL, SQLite does not sync the deletion of its rollback journal, and a power cut
-            # undoes the last commit.
-            self._connection, _ = open_database(
-                self._path, format_, repair=False, synchronous="EXTRA"
-            )
+            self._connection, _ = open_database(self._path, format_, repair=False)
         protect(self._path)
         with contextlib.suppress(OSError):  # the next process tries again
             if not paths.state_mark.exists():

@@ -10,7 +10,6 @@ from dpip.base.http.urls import without_credentials
 from dpip.home import Home
 from dpip.ipfs.disk import INDEX, ArchiveBlockstore, Archives
 from dpip.store import disk_reserve
-from dpip.store.catalog.totals import totals
 from dpip.store.content_store import open_archives, open_blocks
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
@@ -62,7 +61,7 @@ def _restore_catalog(home: Path, stored: Stores) -> None:
     """Rebuild the catalog from the archives if it was damaged or is empty."""
     catalog, archives = stored.catalog, stored.contents.files
     if catalog.set_aside is None and (
-        any(totals(catalog).values()) or next(iter(archives), None) is None
+        any(catalog.totals().values()) or next(iter(archives), None) is None
     ):
         return
     found = rebuild_catalog(catalog, archives, time.time(), stored.owner_files)

@@ -6,7 +6,6 @@ import sqlite3
 import subprocess
 import sys
 from concurrent.futures import Future
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -137,7 +136,7 @@ def test_only_projects_of_the_default_source_are_published(tmp_path: Path) -> No
         record, project = catalog.page_record(name), catalog.project(name)
         assert record is not None
         assert project is not None
-        catalog.put_page(replace(record, source=source), project).result()
+        catalog.put_page(record._replace(source=source), project).result()
     catalog.close()
     assert_whole(tmp_path, published(tmp_path), 1)
 

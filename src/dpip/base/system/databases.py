@@ -43,25 +43,19 @@ class DatabaseFormat:
     """Format of a database file.
 
     `schema` returns the SQL statements that fill a new file. `tables` are rescued when the file is
-    damaged. Without `has_log`, the file has a rollback journal in place of a write-ahead log.
+    damaged. `journal_mode` and `synchronous` are the values of those pragmas of SQLite.
     `upgrade` is the SQL that brings a file of the version before this one up to date, if any does.
     """
 
     version: int
     schema: Callable[[], str]
     tables: tuple[str, ...] = ()
-    has_log: bool = True
+    journal_mode: str = "WAL"
+    synchronous: str = "FULL"
     upgrade: str = ""
 
-    @property
-    def journal_mode(self) -> str:
-        """The value of SQLite's `PRAGMA journal_mode`."""
-        return "WAL" if self.has_log else "DELETE"
 
-
-def connect(
-    path: Path, format_: DatabaseFormat, *, synchronous: str = "FULL"
-) -> sqlite3.Connection:
+def connect(path: Path, format_: DatabaseFormat) -> sqlite3.Connection:
     """Open or create a database. Raises FormatTooNew, FormatTooOld and sqlite3.Error.
 
     Reads only a few pages, whatever the file's size, so damage elsewhere is found later.
@@ -73,7 +67,7 @@ def connect(
     )
     try:
         database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
-        database.execute(f"PRAGMA synchronous={synchronous}")
+        database.execute(f"PRAGMA synchronous={format_.synchronous}")
         database.execute(FULL_SYNC)
         if _version(database) != format_.version:
             _create_or_refuse(database, path, format_)
@@ -88,7 +82,7 @@ def connect(
 
 
 def connect_or_replace(
-    path: Path, format_: DatabaseFormat, *, synchronous: str = "FULL"
+    path: Path, format_: DatabaseFormat
 ) -> tuple[sqlite3.Connection, Path | None]:
     """Open a database as `connect` does. If it is damaged, copy its rows into a new one.
 
@@ -97,12 +91,12 @@ def connect_or_replace(
     mark = _mark(path)
     if not mark.exists():
         try:
-            return connect(path, format_, synchronous=synchronous), None
+            return connect(path, format_), None
         except sqlite3.DatabaseError as error:
             if not is_damage(error):
                 raise
     renamed = rename_damaged(path)
-    database = connect(path, format_, synchronous=synchronous)
+    database = connect(path, format_)
     salvage(renamed, database, format_.tables)
     mark.unlink(missing_ok=True)
     return database, renamed
@@ -182,8 +176,8 @@ def _version(database: sqlite3.Connection) -> int:
 
 def _create_or_refuse(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
     """Create the tables of a new file, whose version is 0; upgrade or refuse an older one."""
-    database.execute("BEGIN IMMEDIATE")
-    try:
+    with database:
+        database.execute("BEGIN IMMEDIATE")
         # Another process may have created them while this one waited.
         version = _version(database)
         if version > format_.version:
@@ -198,11 +192,6 @@ def _create_or_refuse(database: sqlite3.Connection, path: Path, format_: Databas
             for statement in _statements(format_.upgrade if can_upgrade else format_.schema()):
                 database.execute(statement)
             database.execute(f"PRAGMA user_version={format_.version}")
-    except BaseException:
-        if database.in_transaction:
-            database.execute("ROLLBACK")
-        raise
-    database.execute("COMMIT")
 
 
 def _statements(script: str) -> Iterator[str]:

@@ -320,9 +320,8 @@ class PrivateFiles:
 
     def _is_public(self, key: str) -> bool:
         """Return whether a candidate is public after all."""
-        public = [
-            not self._is_private_project(project) for project, _ in self._catalog.listings(key)
-        ]
+        files = self._catalog.files_with_key(key)
+        public = [not self._is_private_project(file.project) for file in files]
         # It is a candidate only because the default source is private, and its project is one of
         # the exceptions that are routed to the public index.
         if public and all(public) and not self._has_key(key):

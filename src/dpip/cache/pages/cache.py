@@ -498,7 +498,7 @@ class PageCache:
             if not (client.may_store(response) and _replaces(error, lookup.stored)):
                 return
             location = response.headers.get("location", "")
-            absent = replace(absent, http_status=error.status, location=location)
+            absent = absent._replace(http_status=error.status, location=location)
             if error.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
                 # Others read the node's own index, and would take this for a deleted project. So
                 # it goes to the first of `others`: upstream's cache for tools with another login.

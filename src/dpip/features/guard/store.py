@@ -38,7 +38,9 @@ CREATE TABLE IF NOT EXISTS alarms (
 );
 CREATE INDEX IF NOT EXISTS alarms_by_time ON alarms (since);
 """
-_FORMAT = DatabaseFormat(1, lambda: _HISTORY, ("requests", "downloads", "alarms"))
+_FORMAT = DatabaseFormat(
+    1, lambda: _HISTORY, ("requests", "downloads", "alarms"), synchronous="NORMAL"
+)
 MAX_DOWNLOADS = 1_000_000
 MAX_ALARMS = 1000
 
@@ -157,7 +159,7 @@ class GuardHistory:
         with self._lock:
             if self._connection is None:
                 prepare(self._home)
-                self._connection, _ = open_database(self._path, _FORMAT, synchronous="NORMAL")
+                self._connection, _ = open_database(self._path, _FORMAT)
             try:
                 with self._connection as connection:
                     connection.execute(f"BEGIN {mode}")

@@ -91,8 +91,8 @@ class Watch:
         catalog = self._guard.catalog
         used = set[str]()
         for (key, _), since in activity.downloads.items():
-            if listings := catalog.listings(key):
-                used.update(project_of(page) for page, _ in listings)
+            if files := catalog.files_with_key(key):
+                used.update(project_of(file.project) for file in files)
             else:
                 self._arriving[key] = since
         requests = dict.fromkeys(used | self._arrived(), 0) | dict(activity.requests)

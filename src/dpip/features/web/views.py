@@ -26,7 +26,6 @@ from dpip.features.web.visitors import may_describe
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.routing import project_of, uploads_of
-from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -101,7 +100,7 @@ class Views:
                 "about_members": about_members(members),
                 "month": core.traffic.this_month(time.time()),
                 "savings": core.traffic.summary(time.time()),
-                "totals": await self.run(totals, self._catalog),
+                "totals": await self.run(self._catalog.totals),
                 "store": await self.run(core.maintenance.use),
                 "peers": self._peers.report(),
             }

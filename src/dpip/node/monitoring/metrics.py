@@ -17,7 +17,6 @@ from dpip.base.handlers.responses import uncached
 from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.monitoring.logs import logged_faults
 from dpip.node.monitoring.refusals import RecentRequests
-from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -118,7 +117,7 @@ class Metrics:
 
 
 def _activity(core: NodeCore) -> Iterator[Metric]:
-    stored, disk = totals(core.stored.catalog), shutil.disk_usage(core.settings.home)
+    stored, disk = core.stored.catalog.totals(), shutil.disk_usage(core.settings.home)
     yield GaugeMetricFamily("dpip_pages", "Project pages stored.", stored["pages"])
     yield GaugeMetricFamily("dpip_archives", "Archives stored.", stored["archives"])
     yield GaugeMetricFamily(

@@ -42,7 +42,6 @@ from dpip.store.catalog.file_records import (
 )
 from dpip.store.catalog.page_rows import (
     FILE_COLUMNS,
-    FILES_OF_PROJECT,
     OF_PAGE,
     OF_PROJECT,
     PUT_FILE,
@@ -71,7 +70,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.writer import Write
 
 
-_ARCHIVE = "sha256, filename, size, cid, origin, stored_at"
+_ARCHIVE = ", ".join(ArchiveRecord._fields)
 
 
 class Catalog:
@@ -83,10 +82,9 @@ class Catalog:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        writing, self.set_aside = schema.open_catalog(path)
+        self._writing, self.set_aside = schema.open_catalog(path)
         self._readers = ReadPool(path)
-        self._writing = writing
-        self._writer = Writer(writing, path)
+        self._writer = Writer(self._writing, path)
         self._decoded = DecodedPages()
         self.index_url = OWN_INDEX
         self._is_present: Callable[[str, str], bool] = lambda *_: True
@@ -163,7 +161,8 @@ class Catalog:
 
     def with_known_facts(self, project: Project) -> Project:
         """Return a page as `project` will return it once it is stored."""
-        return with_known_facts(offered(project), self._rows_of(project.name))
+        rows = self._rows(OF_PROJECT, self.index_url, project.name)
+        return with_known_facts(offered(project), rows)
 
     def revision(self, name: str) -> int | None:
         """Return a number that changes with a page, and with what is known about its files."""
@@ -189,12 +188,11 @@ class Catalog:
 
     def page_names(self, after: str = "") -> list[tuple[str, int | None, str]]:
         """Return (name, serial, source) of up to 1000 pages after the name `after`, sorted."""
-        rows = self.read(
+        return self.read(
             "SELECT name, serial, source FROM projects WHERE index_url=? AND name>? AND NOT absent"
             " ORDER BY name LIMIT 1000",
             self.index_url, after,
         )  # fmt: skip
-        return [(row[0], row[1], row[2]) for row in rows]
 
     def put_page(
         self,
@@ -276,10 +274,8 @@ class Catalog:
         Each project of the node's own index appears once, with its latest change: to the page, the
         files or a stored archive.
         """
-        rows = self.read(
-            "SELECT seq, name FROM changes WHERE seq>? ORDER BY seq LIMIT ?", seq, limit
-        )
-        return [(row[0], row[1]) for row in rows]
+        query = "SELECT seq, name FROM changes WHERE seq>? ORDER BY seq LIMIT ?"
+        return self.read(query, seq, limit)
 
     def count_changes(self, seq: int) -> int:
         """Return the number of projects that changed after `seq`."""
@@ -321,20 +317,16 @@ class Catalog:
 
     def files_with_key(self, key: str) -> list[FileRecord]:
         """Return the files with this key that any page lists or listed."""
-        query = f"SELECT {FILE_COLUMNS} FROM files WHERE key=? AND index_url=?"
-        found = [FileRecord(*row) for row in self.read(query, key, self.index_url)]
+        found = self._rows("WHERE key=? AND index_url=?", key, self.index_url)
         others = self._listing(key) - {file.project for file in found}
         return found + [file for name in sorted(others) for file in self._listed(name, key)]
 
     def files_with_hash(self, sha256: str) -> list[FileRecord]:
         """Return `files_with_key`, and downloaded files with this hash that have another key."""
-        query = f"SELECT {FILE_COLUMNS} FROM files WHERE sha256=? AND key!=sha256 AND index_url=?"
-        others = [FileRecord(*row) for row in self.read(query, sha256, self.index_url)]
+        others = self._rows(
+            "WHERE sha256=? AND key!=sha256 AND index_url=?", sha256, self.index_url
+        )
         return self.files_with_key(sha256) + others
-
-    def listings(self, key: str) -> list[tuple[str, str]]:
-        """Return (project, file name) wherever a page lists or listed a file with this key."""
-        return [(file.project, file.filename) for file in self.files_with_key(key)]
 
     def projects_of(self, keys: Iterable[str]) -> dict[str, set[str]]:
         """Return by key the projects of the files that were downloaded, from any index or URL."""
@@ -369,7 +361,7 @@ class Catalog:
 
     def known_files(self, project: str) -> list[FileRecord]:
         """Return the files that a project's page lists or listed."""
-        found = (*self._rows_of(project), *self.files(project))
+        found = (*self._rows(OF_PROJECT, self.index_url, project), *self.files(project))
         return list({_pair(file): file for file in found}.values())
 
     def files_of_all_indexes(self, project: str) -> list[FileRecord]:
@@ -388,8 +380,7 @@ class Catalog:
 
         With `listed`, leave out those that the page does not list any more.
         """
-        query = f"SELECT {FILE_COLUMNS} FROM files {OF_PROJECT} AND filename=?"
-        rows = [FileRecord(*row) for row in self.read(query, self.index_url, project, filename)]
+        rows = self._rows(f"{OF_PROJECT} AND filename=?", self.index_url, project, filename)
         found = [] if listed else [row for row in rows if project in self._listing(row.key)]
         if not found and (page := self.project(project)):
             found = list(to_records(page, filename, self.index_url))
@@ -408,11 +399,7 @@ class Catalog:
         keys = f"SELECT key FROM files {OF_PROJECT}"
         rows = self.read(f"{keys} EXCEPT {keys}", PUBLIC_URLS, project, self.index_url, project)
         files = [file for (key,) in rows for file in self._listed(project, key)]
-
-        def write(connection: sqlite3.Connection) -> None:
-            connection.executemany(PUT_FILE, files)
-
-        return self._writer.submit(write)
+        return self.write(lambda connection: connection.executemany(PUT_FILE, files))
 
     def was_downloaded(self, file: FileRecord) -> bool:
         """Return whether a file has been downloaded from the URL that it has on its page."""
@@ -461,8 +448,8 @@ class Catalog:
         listed = "SELECT 1 FROM listings WHERE prefix=? LIMIT 1"
         return {key for (key,) in rows if not self._one(listed, key_prefix(key))}
 
-    def _rows_of(self, project: str) -> list[FileRecord]:
-        rows = self.read(FILES_OF_PROJECT, self.index_url, project)
+    def _rows(self, where: str, *values: str) -> list[FileRecord]:
+        rows = self.read(f"SELECT {FILE_COLUMNS} FROM files {where}", *values)
         return [FileRecord(*row) for row in rows]
 
     def _listing(self, key: str) -> set[str]:
@@ -516,15 +503,27 @@ class Catalog:
         query = "SELECT key, value FROM marks WHERE key BETWEEN ? AND ? LIMIT 8"
         return dict(self.read(query, DIGEST_KEY + prefix, f"{DIGEST_KEY}{prefix}g"))
 
+    def totals(self) -> dict[str, int]:
+        """Return the numbers of pages and archives, and the size of all archives in bytes.
+
+        Triggers keep them, because the status page asks often, and counting would take seconds.
+        """
+        found = dict(self.read("SELECT key, value FROM totals"))
+        return {key: int(found.get(key, 0)) for key in ("pages", "archives", "archive_bytes")}
+
+    def additions(self) -> int:
+        """Return a number that grows whenever any process stores an archive."""
+        row = self._one("SELECT value FROM totals WHERE key='additions'")
+        return int(row[0]) if row else 0
+
     def coverage(self) -> tuple[int, int, int, int]:
         """Return number and size of the listed files, and of those that are stored."""
-        row = self._one(
+        ((files, size, stored, stored_size),) = self.read(
             "SELECT count(*), total(coalesce(archives.size, listings.size)), count(sha256),"
             f" total(archives.size) FROM {_WITH_ARCHIVES}",
             self.index_url,
         )
-        assert row is not None
-        return row[0], int(row[1]), row[2], int(row[3])
+        return files, int(size), stored, int(stored_size)
 
     def missing_files(self, limit: int) -> list[FileRecord]:
         """Return up to `limit` listed files that are not stored."""
@@ -565,9 +564,8 @@ class Catalog:
             connection.execute(
                 f"INSERT INTO archives ({_ARCHIVE}) VALUES (?,?,?,?,?,?)"
                 " ON CONFLICT (sha256) DO UPDATE SET cid=coalesce(excluded.cid, cid)",
-                (record.sha256, record.filename, record.size, record.cid, record.origin,
-                 record.stored_at),
-            )  # fmt: skip
+                record,
+            )
             # Not by a trigger: an archive that was deleted by hand still has its row.
             connection.execute(
                 "INSERT INTO totals VALUES ('additions', 1)"
@@ -657,10 +655,7 @@ class Catalog:
         return self._writer.submit(work)
 
     def _execute(self, statement: str, values: tuple[Any, ...]) -> Future[None]:
-        def write(connection: sqlite3.Connection) -> None:
-            connection.execute(statement, values)
-
-        return self._writer.submit(write)
+        return self.write(lambda connection: connection.execute(statement, values))
 
     def _one(self, query: str, *values: Any) -> tuple[Any, ...] | None:
         rows = self.read(query, *values)

@@ -19,19 +19,17 @@ from dpip.store.catalog.file_records import (
     with_known_facts,
 )
 from dpip.store.catalog.page_values import DecodedPage, offered, project_in
+from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
 
 if TYPE_CHECKING:
     import sqlite3
 
     from dpip.simple.model import File
-    from dpip.store.catalog.records import ArchiveRecord, PageRecord
+    from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.catalog.tombstones import RemovalReasons
 
-RECORD_COLUMNS = (
-    "name, confirmed_at, absent, etag, last_modified, serial, status, source, origin, http_status,"
-    " location, sender"
-)
+RECORD_COLUMNS = ", ".join(PageRecord._fields)
 FILE_COLUMNS = ", ".join(FileRecord._fields)
 OF_PAGE = "WHERE index_url=? AND name=?"
 OF_PROJECT = "WHERE index_url=? AND project=?"
@@ -103,7 +101,8 @@ def write_page(
     changed = (to_record(name, file, index_url) for file in (*gone, *current))
     # In this order, a file that is gone gets the sender of the page that has listed it.
     connection.executemany(PUT_FILE, changed)
-    _write_record(connection, index_url, record)
+    query = f"REPLACE INTO projects (index_url, {RECORD_COLUMNS}) VALUES (?{',?' * len(record)})"
+    connection.execute(query, (index_url, *record))
     still_listed = [(record.sender, *page, *row[:2]) for row in rows if row[:2] in after]
     connection.executemany(_SET_SENDER, still_listed)
     if old_sender:
@@ -212,11 +211,3 @@ def _delete_sidecars(connection: sqlite3.Connection, index_url: str, keys: list[
 def _by_key_and_name(project: Project) -> dict[tuple[str, str], File]:
     keys = file_keys(project.files)
     return {(key, file.filename): file for key, file in zip(keys, project.files, strict=True)}
-
-
-def _write_record(connection: sqlite3.Connection, index_url: str, record: PageRecord) -> None:
-    values = [getattr(record, column) for column in RECORD_COLUMNS.split(", ")]
-    connection.execute(
-        f"REPLACE INTO projects (index_url, {RECORD_COLUMNS}) VALUES (?{',?' * len(values)})",
-        (index_url, *values),
-    )

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from dpip.simple.page import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 
 
-@dataclass(frozen=True, slots=True)
-class PageRecord:
+class PageRecord(NamedTuple):
     """The last response of an index about a page. `confirmed_at` is seconds since the epoch.
 
     `source` is the project's entry in the routing table, `origin` the URL of the index that has
@@ -45,8 +44,7 @@ class PageRecord:
         return serial is not None and serial == self.serial
 
 
-@dataclass(frozen=True, slots=True)
-class ArchiveRecord:
+class ArchiveRecord(NamedTuple):
     """A stored archive: its origin, and its CID once computed."""
 
     sha256: str

@@ -81,7 +81,7 @@ REPLACE INTO totals SELECT 'pages', count(*) FROM pages;
 REPLACE INTO totals SELECT 'archives', count(*) FROM archives;
 REPLACE INTO totals SELECT 'archive_bytes', coalesce(sum(size), 0) FROM archives;
 """
-# The table of totals, and the triggers that keep it up to date. `totals.py` reads it.
+# The table of totals, and the triggers that keep it up to date. `Catalog.totals` reads it.
 _TOTALS = f"""
 CREATE TABLE IF NOT EXISTS totals (key TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;
 {COUNT}
@@ -115,7 +115,7 @@ UPDATE projects SET etag=NULL, last_modified=NULL;
 
 def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     """Open or create the catalog; also return the new path of a damaged one that was replaced."""
-    connection, aside = open_database(path, FORMAT, synchronous="NORMAL")
+    connection, aside = open_database(path, FORMAT)
     # Savepoints would otherwise copy all changed pages to a temporary file.
     connection.execute("PRAGMA temp_store=MEMORY")
     # Otherwise REPLACE would not fire the triggers for deletions.
@@ -128,4 +128,4 @@ def _schema() -> str:
     return f"{_DDL} {_BY_SENDER} {_TOTALS} PRAGMA application_id={secrets.randbelow(2**31)};"
 
 
-FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, upgrade=_UPGRADE)
+FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, synchronous="NORMAL", upgrade=_UPGRADE)

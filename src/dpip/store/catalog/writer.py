@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    Write = Callable[[sqlite3.Connection], None]
+    Write = Callable[[sqlite3.Connection], object]
     """Executed by the writer thread inside a transaction."""
     Queued = tuple[Write, Future[None]]
 
@@ -90,28 +90,22 @@ class Writer:
                 outcome.append((queue.popleft()[1], None))
             outcome = [(done, failure) for done, _ in outcome]
         for done, problem in outcome:
-            _settle(done, problem)
+            if problem is None:
+                done.set_result(None)
+            else:
+                done.set_exception(problem)
 
     def _run_one(self, write: Write) -> DpipError | None:
         self._connection.execute("SAVEPOINT one")
         try:
             write(self._connection)
-        except sqlite3.Error as error:
+        except Exception as error:  # noqa: BLE001 - this thread must outlive any write
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK TO one")
                 self._connection.execute("RELEASE one")
-            return handle_sqlite_error(error, self._path)
-        except Exception as error:  # noqa: BLE001 - this thread must outlive any write
+            if isinstance(error, sqlite3.Error):
+                return handle_sqlite_error(error, self._path)
             # For example an integer from an index that is too large for SQLite.
-            self._connection.execute("ROLLBACK TO one")
-            self._connection.execute("RELEASE one")
             return NotStorable(f"the received data cannot be stored: {error}")
         self._connection.execute("RELEASE one")
         return None
-
-
-def _settle(done: Future[None], problem: DpipError | None) -> None:
-    if problem is None:
-        done.set_result(None)
-    else:
-        done.set_exception(problem)

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.ipfs.disk import INDEX, FileFinding
-from dpip.store.catalog.totals import totals
 from dpip.store.content_store import open_blocks, opened
 from dpip.store.databases import Databases
 from dpip.store.scan import Report, Scan, archives_of
@@ -45,7 +44,7 @@ def verify(
     """
     with Databases(settings.home) as databases:
         catalog = databases.catalog
-        total = totals(catalog)["archives"]
+        total = catalog.totals()["archives"]
         if options.names:
             total = sum(len(archives_of(catalog, name)) for name in options.names)
         report = Report()

@@ -22,7 +22,9 @@ _DDL = """
 CREATE TABLE IF NOT EXISTS pending (name TEXT PRIMARY KEY, stamp INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
-FORMAT = DatabaseFormat(PEER_DATABASE_FORMAT, lambda: _DDL, ("pending", "meta"))
+FORMAT = DatabaseFormat(
+    PEER_DATABASE_FORMAT, lambda: _DDL, ("pending", "meta"), synchronous="NORMAL"
+)
 _CURSOR = "cursor"
 
 
@@ -32,7 +34,7 @@ class PeerDatabase:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._lock = threading.Lock()
-        self._connection, _ = open_database(path, FORMAT, synchronous="NORMAL")
+        self._connection, _ = open_database(path, FORMAT)
 
     def close(self) -> None:
         """Close the database."""
