@@ -23,7 +23,7 @@ from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
 from dpip.store.bytecode import BytecodeStore
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.content_store import limit_of, maintain, opened
+from dpip.store.content_store import Limit, maintain, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 
@@ -96,7 +96,7 @@ def test_a_mirror_keeps_its_files_whatever_the_limit(
         maintain(archives, GB)
         later = archives.store.clock() + 86400
         monkeypatch.setattr(archives.store, "clock", lambda: later)
-        done = maintain(archives, GB, limit=limit_of(databases, 1))
+        done = maintain(archives, GB, limit=Limit(databases, 1))
         assert [archive.filename for archive in archives.listing()] == [mirrored.filename]
     assert done.protected == len(mirrored.content)
 
@@ -120,7 +120,7 @@ def test_a_round_that_has_begun_spares_what_a_prefetch_finds_stored(
             return enforce(*arguments, **options)
 
         monkeypatch.setattr("dpip.ipfs.disk.enforce_limit", after_prefetch)
-        maintain(archives, GB, limit=limit_of(databases, 1))
+        maintain(archives, GB, limit=Limit(databases, 1))
         assert [archive.filename for archive in archives.listing()] == [FETCHED.filename]
 
 

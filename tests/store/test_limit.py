@@ -16,7 +16,7 @@ from dpip.ipfs.disk import size_limit
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.repository import ArrivingFile
 from dpip.simple.upload import Upload
-from dpip.store.content_store import limit_of, maintain, opened
+from dpip.store.content_store import Limit, maintain, opened
 from dpip.store.databases import Databases
 
 
@@ -59,10 +59,9 @@ async def remove_and_fetch_again(mirror: Mirror, monkeypatch: pytest.MonkeyPatch
         store.touch(list(files.used))
         later += 3600
         with Databases(mirror.home) as databases:
-            room = limit_of(databases, 1)
             room_for_one = size_limit.store_size(store) // 2
             done = await asyncio.to_thread(
-                maintain, store, 10**9, limit=type(room)(room_for_one, room.spared, room.forget)
+                maintain, store, 10**9, limit=Limit(databases, room_for_one)
             )
         assert (done.removed, done.size) == (2, size_limit.store_size(store))
         assert done.size <= room_for_one
@@ -92,7 +91,7 @@ def test_private_packages_are_never_deleted(
                 )
         later = store.store.clock() + 86400
         monkeypatch.setattr(store.store, "clock", lambda: later)
-        assert maintain(store, 10**9, limit=limit_of(databases, 1)).removed == 1
+        assert maintain(store, 10**9, limit=Limit(databases, 1)).removed == 1
         assert [one.filename for one in store.listing()] == [name(0)]
 
 

@@ -163,33 +163,33 @@ def _write(
 def _estimate(home: Path, parts: tuple[Path, ...]) -> int:
     """Return the bytes to copy, if the node changes nothing meanwhile."""
     total = 0
-    for path in _walk(home):
-        name = path.relative_to(home).as_posix()
-        if _is_in(name, parts) and (name.endswith(DATABASES) or not _is_excluded(name)):
+    for name in _names(home, parts):
+        if name.endswith(DATABASES) or not _is_excluded(name):
             with suppress(OSError):
-                total += path.stat().st_size
+                total += (home / name).stat().st_size
     return total
 
 
 def _files(home: Path, parts: tuple[Path, ...]) -> Iterator[tuple[Path, str]]:
     """Yield (path, name in the archive): a snapshot of each database, then all other files."""
-    names = sorted(path.relative_to(home).as_posix() for path in _walk(home))
     with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
-        for name in names:
-            if _is_in(name, parts) and name.endswith(DATABASES) and ".damaged" not in name:
+        for name in _names(home, parts):
+            if name.endswith(DATABASES) and ".damaged" not in name:
                 snapshot = Path(folder) / "snapshot"
-                _snapshot(
-                    home / name,
-                    snapshot,
-                    drop_tokens=parts == PACKAGES and Path(name) == Home.state,
-                )
+                drop_tokens = parts == PACKAGES and Path(name) == Home.state
+                _snapshot(home / name, snapshot, drop_tokens=drop_tokens)
                 yield snapshot, name
                 snapshot.unlink()
     # Listed only now, so that every file that the snapshots refer to is included.
-    for path in sorted(_walk(home)):
-        name = path.relative_to(home).as_posix()
-        if _is_in(name, parts) and path.is_file() and not _is_excluded(name):
-            yield path, name
+    for name in _names(home, parts):
+        if (home / name).is_file() and not _is_excluded(name):
+            yield home / name, name
+
+
+def _names(home: Path, parts: tuple[Path, ...]) -> list[str]:
+    """Return the files in some parts of a home, by their names in the archive; sorted."""
+    paths = sorted(path.relative_to(home) for path in _walk(home))
+    return [path.as_posix() for path in paths if any(map(path.is_relative_to, parts))]
 
 
 def _walk(folder: Path, above: tuple[Path, ...] = ()) -> Iterator[Path]:
@@ -214,10 +214,6 @@ def _snapshot(database: Path, into: Path, *, drop_tokens: bool) -> None:
                 copy.executescript("DELETE FROM tokens; VACUUM;")
     except sqlite3.Error as error:
         raise from_sqlite(error, database) from None
-
-
-def _is_in(name: str, parts: tuple[Path, ...]) -> bool:
-    return any(map(Path(name).is_relative_to, parts))
 
 
 def _is_excluded(name: str) -> bool:

@@ -23,7 +23,7 @@ import os
 import time
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
@@ -59,7 +59,6 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.archive import ArchiveStore, StoredArchive
     from dpip.ipfs.disk import Archive
-    from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
 
 PARTIAL_AGE = 2 * 86400.0
@@ -157,33 +156,25 @@ def open_archives(home: Path) -> ArchiveStore:
     """
     paths, loaded = Home(home), settings.load({"home": home})
     with disk_errors(home):
-        if loaded.archive_url:
-            return _open_bucket(paths.archives, loaded.archive_url, loaded.timeouts.object_store)
-        return GuestArchives(paths) if paths.is_guest else LocalArchives(paths.archives)
-
-
-def _open_bucket(root: Path, url: str, timeout: float) -> ArchiveStore:
-    try:
-        return open_bucket(root, url, timeout)
-    except ImportError as error:
-        raise UsageError(
-            f"the setting archive_url needs a package that is not installed: {error.name}",
-            hint="install dpip with the extra object-store, or run `pip install obstore`",
-        ) from None
-    except InvalidArgument as error:
-        raise UsageError(f"setting archive_url: {error}") from None
+        if not loaded.archive_url:
+            return GuestArchives(paths) if paths.is_guest else LocalArchives(paths.archives)
+        try:
+            return open_bucket(paths.archives, loaded.archive_url, loaded.timeouts.object_store)
+        except ImportError as error:
+            raise UsageError(
+                f"the setting archive_url needs a package that is not installed: {error.name}",
+                hint="install dpip with the extra object-store, or run `pip install obstore`",
+            ) from None
+        except InvalidArgument as error:
+            raise UsageError(f"setting archive_url: {error}") from None
 
 
 @contextmanager
 def opened(home: Path) -> Iterator[Archives]:
     """Open the store of a home, and close it in the end; errors inside are converted too."""
     prepare(home)
-    with ipfs_errors():
-        store = DiskBlockstore(Home(home).blocks)
-        try:
-            yield Archives(store, open_archives(home))
-        finally:
-            store.close()
+    with ipfs_errors(), closing(DiskBlockstore(Home(home).blocks)) as store:
+        yield Archives(store, open_archives(home))
 
 
 def delete_partial_downloads(home: Path, now: float) -> int:
@@ -273,19 +264,13 @@ class MaintenanceResult:
 class Limit:
     """The size limit of a home, in bytes; 0 means no limit."""
 
+    databases: Databases
     size: int
-    spared: Callable[[], set[str]]
-    """Returns the hashes of the archives that stay, apart from pinned ones."""
-    forget: Callable[[str], None]
-    """Takes an archive out of the catalog."""
 
-
-def limit_of(databases: Databases, size: int) -> Limit:
-    """Return the size limit of a home. It spares uploads, prefetched files and a mirror's."""
-    home, catalog = databases.home, databases.catalog
-
-    def spared() -> set[str]:
-        found = databases.state.listed_upload_hashes() | prefetched_hashes(catalog)
+    def spared(self) -> set[str]:
+        """Return the archives that stay besides pinned ones: uploads, prefetched, a mirror's."""
+        home, catalog = self.databases.home, self.databases.catalog
+        found = self.databases.state.listed_upload_hashes() | prefetched_hashes(catalog)
         if home.mirror_config.is_file():
             # A mirror must stay complete. What the owner's tools have got from other indexes is
             # only cached, and may go.
@@ -294,45 +279,44 @@ def limit_of(databases: Databases, size: int) -> Limit:
             found.update(sha256 for sha256 in stored if sha256 not in of_extra_indexes)
         return found
 
-    def forget(sha256: str) -> None:
-        catalog.drop_archive(sha256).result()
+    def forget(self, sha256: str) -> None:
+        """Take an archive out of the catalog."""
+        self.databases.catalog.drop_archive(sha256).result()
 
-    return Limit(size, spared, forget)
+    def forget_lost(self, archives: Archives) -> None:
+        """Forget the archives that were deleted by hand, so that they do not count.
+
+        Those that are spared stay, because `dpip store verify` has to report their loss.
+        """
+        recorded = self.databases.catalog.archives()
+        lost = {one.sha256 for one in recorded if not archives.has(one.sha256, one.filename)}
+        if not lost:
+            # The usual case, in which it is not worth listing all that is spared.
+            return
+        for sha256 in lost - self.spared():
+            # The node may have downloaded it again meanwhile.
+            if not archives.has(sha256):
+                self.forget(sha256)
 
 
-def forget_lost(catalog: Catalog, archives: Archives, limit: Limit) -> None:
-    """Take the archives that were deleted by hand out of the catalog, so that they do not count.
-
-    Those that the limit spares stay there, because `dpip store verify` has to report their loss.
-    """
-    lost = {one.sha256 for one in catalog.archives() if not archives.has(one.sha256, one.filename)}
-    if not lost:
-        # The usual case, in which it is not worth listing all that is spared.
-        return
-    for sha256 in lost - limit.spared():
-        # The node may have downloaded it again meanwhile.
-        if not archives.has(sha256):
-            limit.forget(sha256)
-
-
-def _add_new(
-    archives: Archives, search: Search, stop: Callable[[], bool], *, split: bool
-) -> Iterator[Archive]:
-    """Add new archives in order, two at a time, and yield them.
+def _add_new(archives: Archives, stop: Callable[[], bool], *, split: bool) -> int:
+    """Add new archives in order, two at a time; return their number.
 
     Most of the work on an sdist is recompressing its single stream, which uses only one core.
     """
-    at_once = min(AT_ONCE, os.cpu_count() or 1)
+    at_once, search, taken = min(AT_ONCE, os.cpu_count() or 1), Search(), 0
     with ThreadPoolExecutor(at_once, "taking-in") as threads:
         waiting: deque[Future[Archive]] = deque()
         for file in archives.new():
             if stop():
                 break
             waiting.append(threads.submit(archives.add, file.sha256, search=search, split=split))
+            taken += 1
             if len(waiting) == at_once:
-                yield waiting.popleft().result()
-        while waiting:
-            yield waiting.popleft().result()
+                waiting.popleft().result()
+        for adding in waiting:
+            adding.result()
+    return taken
 
 
 def maintain(
@@ -350,10 +334,9 @@ def maintain(
 
     `stop` is checked between archives. This may take long, so run it in the background.
     """
-    taken = removed = protected = 0
+    removed = protected = 0
     with ipfs_errors():
-        for _ in _add_new(archives, Search(), stop, split=split):
-            taken += 1
+        taken = _add_new(archives, stop, split=split)
         if isinstance(archives.files, SharedArchiveStore):
             # Uploads and deletions that an outage of the bucket has left undone.
             archives.files.catch_up(stop)

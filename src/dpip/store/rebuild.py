@@ -16,7 +16,7 @@ from dpip.store.soundness import hash_archive
 if TYPE_CHECKING:
     from collections.abc import Container
 
-    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.ipfs.archive import ArchiveStore
     from dpip.store.catalog.catalog import Catalog
 
 
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 def rebuild_catalog(
-    catalog: Catalog, archives: ArchiveStore, now: float, unlisted: Container[str] = ()
+    catalog: Catalog, archives: ArchiveStore, now: float, unlisted: Container[str]
 ) -> int:
     """Record every archive on disk that the catalog lacks; return their number.
 
@@ -32,17 +32,20 @@ def rebuild_catalog(
     upstream. The `unlisted` hashes are left off these pages: they are from other indexes.
     """
     catalog.expire_all_pages().result()
-    lost: dict[str, list[StoredArchive]] = defaultdict(list)
+    lost: dict[str, list[File]] = defaultdict(list)
     found = 0
     for stored in archives:
-        if catalog.archive(stored.sha256) is None:
-            catalog.put_archive(_record(stored, now)).result()
+        sha256, filename = stored.sha256, stored.filename
+        if catalog.archive(sha256) is None:
+            record = ArchiveRecord(sha256, filename, stored.size, None, "disk", now)
+            catalog.put_archive(record).result()
             found += 1
-        name = None if stored.sha256 in unlisted else project_from_filename(stored.filename)
+        name = None if sha256 in unlisted else project_from_filename(filename)
         if name and catalog.project(name) is None:
-            lost[name].append(stored)
+            lost[name].append(File(filename, url="", hashes={"sha256": sha256}, size=stored.size))
     for name, files in lost.items():
-        _page_of_stored(catalog, name, files)
+        expired = PageRecord(name, confirmed_at=0.0)
+        catalog.put_page(expired, Project(name, tuple(files))).result()
     return found
 
 
@@ -78,24 +81,3 @@ async def complete_hashes(catalog: Catalog, archives: ArchiveStore, sha256: str)
     # Writes keep their order, so an archive with a CID has this mark too.
     catalog.set_mark(path.key, sha256)
     await asyncio.wrap_future(catalog.set_cid(sha256, cid))
-
-
-def _record(stored: StoredArchive, now: float) -> ArchiveRecord:
-    return ArchiveRecord(
-        sha256=stored.sha256,
-        filename=stored.filename,
-        size=stored.size,
-        cid=None,
-        origin="disk",
-        stored_at=now,
-    )
-
-
-def _page_of_stored(catalog: Catalog, name: str, stored: list[StoredArchive]) -> None:
-    """Create an expired page that lists the stored files of a project."""
-    files = tuple(
-        File(filename=s.filename, url="", hashes={"sha256": s.sha256}, size=s.size) for s in stored
-    )
-    project = Project(name=name, files=files)
-    record = PageRecord(name=name, confirmed_at=0.0)
-    catalog.put_page(record, project).result()

@@ -118,16 +118,12 @@ class Scan:
             if not (self._catalog.archive(sha256) or self._contents.find(sha256)):
                 return  # The node has removed it meanwhile.
             if self._repair and is_recorded and sha256 not in self._uploads:
-                self._discard(sha256)
+                self._contents.remove(sha256)
+                self._catalog.drop_archive(sha256).result()
+                self._on_discard(sha256)
                 detail = f"{found.detail}; it will be downloaded again"
                 found = replace(found, detail=detail, repaired=True)
         self._report.findings += [found] if found else []
         self._report.archives += 1
         self._report.hashed += deep
         self._report.size += archive.size * deep
-
-    def _discard(self, sha256: str) -> None:
-        """Remove an archive, so that it is downloaded again."""
-        self._contents.remove(sha256)
-        self._catalog.drop_archive(sha256).result()
-        self._on_discard(sha256)

@@ -7,7 +7,6 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import without_credentials
-from dpip.home import Home
 from dpip.ipfs.disk import INDEX, ArchiveBlockstore, Archives
 from dpip.store import disk_reserve
 from dpip.store.content_store import open_archives, open_blocks
@@ -53,19 +52,12 @@ class Stores(Databases):
         if remade:
             text = "%s could not be read and was rebuilt"
             log.warning(text, self.home.blocks / INDEX, extra=DAMAGED)
-        _restore_catalog(home, self)
+        catalog = self.catalog
+        is_empty = not any(catalog.totals().values())
+        if catalog.set_aside is not None or (is_empty and next(iter(archives), None) is not None):
+            found = rebuild_catalog(catalog, archives, time.time(), self.owner_files)
+            log.warning("%s lacked %d stored archives", self.home.catalog, found, extra=DAMAGED)
         disk_reserve.refill(home, was_full=was_full)
-
-
-def _restore_catalog(home: Path, stored: Stores) -> None:
-    """Rebuild the catalog from the archives if it was damaged or is empty."""
-    catalog, archives = stored.catalog, stored.contents.files
-    if catalog.set_aside is None and (
-        any(catalog.totals().values()) or next(iter(archives), None) is None
-    ):
-        return
-    found = rebuild_catalog(catalog, archives, time.time(), stored.owner_files)
-    log.warning("%s lacked %d stored archives", Home(home).catalog, found, extra=DAMAGED)
 
 
 def save_index_url(settings: Settings, catalog: Catalog) -> None:

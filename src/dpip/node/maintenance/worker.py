@@ -22,13 +22,7 @@ from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
 from dpip.store import disk_reserve
 from dpip.store.bytecode import BytecodeStore
-from dpip.store.content_store import (
-    delete_partial_downloads,
-    forget_lost,
-    limit_of,
-    maintain,
-    opened,
-)
+from dpip.store.content_store import Limit, delete_partial_downloads, maintain, opened
 from dpip.store.databases import Databases
 
 
@@ -41,8 +35,8 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     try:
         with Databases(home) as databases, opened(home) as archives:
             bytecode = BytecodeStore(home).trim(store_size)
-            limit = limit_of(databases, store_size and store_size - bytecode)
-            forget_lost(databases.catalog, archives, limit)
+            limit = Limit(databases, store_size and store_size - bytecode)
+            limit.forget_lost(archives)
             done = maintain(
                 archives,
                 hot_size,

@@ -19,7 +19,7 @@ from dpip.ipfs.disk import GRACE, PIN, collect, compact
 from dpip.store import disk_reserve
 from dpip.store.bytecode import BytecodeStore
 from dpip.store.catalog.tombstones import Reason
-from dpip.store.content_store import delete_partial_downloads, hot_size_of, limit_of, opened
+from dpip.store.content_store import Limit, delete_partial_downloads, hot_size_of, opened
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archive, Archives, CollectionResult
     from dpip.store.catalog.catalog import Catalog
-    from dpip.store.content_store import Limit
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -81,7 +80,7 @@ def _collect(args: argparse.Namespace) -> int:
         if args.cache and not args.dry_run:
             compiled.clear()
         bytecode = compiled.trim(size_limit, dry_run=args.dry_run)
-        limit = limit_of(databases, size_limit and size_limit - bytecode)
+        limit = Limit(databases, size_limit and size_limit - bytecode)
         private, catalog = databases.state.listed_upload_hashes(), databases.catalog
         released = _released(catalog, archives, private, deleted=args.deleted, grace=grace)
         if args.cache:
