@@ -10,6 +10,7 @@ import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import urljoin, urlsplit
 
 import pytest
@@ -73,7 +74,10 @@ def test_the_keyring_is_asked_again_but_not_for_each_refusal(
 ) -> None:
     url, now, tokens = "https://me@company.example/simple/", [1.0], iter("123")
     monkeypatch.setattr("dpip.base.http.credentials._from_keyring", lambda *_: ("me", next(tokens)))
-    login = RenewedLogin(url, lambda: url, lambda: now[0])
+    monkeypatch.setattr(
+        "dpip.base.http.credentials.time", SimpleNamespace(monotonic=lambda: now[0])
+    )
+    login = RenewedLogin(url, lambda: url, lambda: None)
     assert login.ask_keyring(url) == login.ask_keyring(url) == basic("me", "1")
     now[0] += RENEWAL_PAUSE
     assert login.ask_keyring(url) == login.find(url) == basic("me", "2")

@@ -19,7 +19,7 @@ def in_parallel(calls: Iterable[Callable[[], Result]], limit: int) -> list[Resul
 
     The first error is that of the earliest call in `calls`. All calls have ended by then.
     """
-    workers = WorkerPool(limit)
+    numbered = list(enumerate(calls))
     results: dict[int, Result] = {}
     errors: dict[int, BaseException] = {}
     ended = threading.Semaphore(0)
@@ -31,17 +31,15 @@ def in_parallel(calls: Iterable[Callable[[], Result]], limit: int) -> list[Resul
             errors[number] = error
         ended.release()
 
-    count = 0
     # After Ctrl-C, calls that have not begun are dropped.
-    with closing(workers):
-        for number, call in enumerate(calls):
+    with closing(WorkerPool(limit)) as workers:
+        for number, call in numbered:
             workers.submit(partial(make, number, call))
-            count += 1
-        for _ in range(count):
+        for _ in numbered:
             ended.acquire()
     if errors:
         raise errors[min(errors)]
-    return [results[number] for number in range(count)]
+    return [results[number] for number, _ in numbered]
 
 
 class WorkerPool:

@@ -52,16 +52,11 @@ def parse_range(header: str | None, size: int) -> Span | None:
     if len(first) > _MAX_DIGITS or len(last) > _MAX_DIGITS:
         raise Unsatisfiable
     if not first:
-        return _suffix(int(last), size)
-    start, end = int(first), int(last) + 1 if last else size
-    if last and int(last) < start:
+        start, end = max(0, size - int(last)), size
+    elif last and int(last) < int(first):
         return None
+    else:
+        start, end = int(first), int(last) + 1 if last else size
     if start >= size:
         raise Unsatisfiable
     return Span(start, min(end, size))
-
-
-def _suffix(length: int, size: int) -> Span:
-    if length == 0 or size == 0:
-        raise Unsatisfiable
-    return Span(max(0, size - length), size)

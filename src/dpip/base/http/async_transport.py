@@ -193,16 +193,13 @@ class AsyncTransport:
 
     async def prepare(self) -> None:
         """Load the certificates in a thread, to speed up the first request."""
-        await asyncio.to_thread(self._load)
+        if self._index.scheme == "https":
+            with contextlib.suppress(Unreachable):
+                await asyncio.to_thread(self._settings.tls_context, self._index.geturl())
 
     async def aclose(self) -> None:
         """Close all connections."""
         await self.pool.aclose()
-
-    def _load(self) -> None:
-        if self._index.scheme == "https":
-            with contextlib.suppress(Unreachable):
-                self._settings.tls_context(self._index.geturl())
 
     async def _send_authorized(
         self, url: str, headers: Mapping[str, str], data: bytes | None, *, raw: bool
@@ -239,7 +236,13 @@ class AsyncTransport:
             # The connection goes to the proxy, which may well be on this machine, so its address
             # says nothing. What is left to check is a URL that names a private address itself.
             await self._require_private_index(url, host)
-        sent = self._all_headers(url, headers, authorization)
+        sent = {**headers, **self._headers}
+        if authorization:
+            sent["Authorization"] = authorization
+        # A tool has sent the cookie for this host. It may be a login, so it follows no redirect to
+        # another one.
+        if self._cookie and origin(url) == origin(self._index.geturl()):
+            sent["Cookie"] = self._cookie
         options: dict[str, Any] = {
             "proxy": proxy or None,
             "data": data,
@@ -270,18 +273,6 @@ class AsyncTransport:
                 if not refused:
                     raise
             await self._require_private_index(url, refused[0])
-
-    def _all_headers(
-        self, url: str, headers: Mapping[str, str], authorization: str | None
-    ) -> dict[str, str]:
-        combined = {**headers, **self._headers}
-        if authorization:
-            combined["Authorization"] = authorization
-        # A tool has sent the cookie for this host. It may be a login, so it follows no redirect to
-        # another one.
-        if self._cookie and origin(url) == origin(self._index.geturl()):
-            combined["Cookie"] = self._cookie
-        return combined
 
     async def _require_private_index(self, url: str, address: str) -> None:
         """Raise PrivateAddress unless the index itself is at a private address now.

@@ -95,9 +95,8 @@ class Identity(NamedTuple):
         return cls(authorization, connection.client_certificate, not connection.is_trusted(url))
 
 
-def from_environment(environ: Mapping[str, str] | None = None) -> ConnectionSettings:
+def from_environment(environ: Mapping[str, str] = os.environ) -> ConnectionSettings:
     """Return the settings in environment variables. `PIP_…` variables have priority."""
-    environ = os.environ if environ is None else environ
 
     def value(*names: str) -> str:
         found = (environ.get(each) for name in names for each in (name.lower(), name))

@@ -115,16 +115,9 @@ class RenewedLogin:
     401, that URL, netrc and the keyring are read again. `on_use` is called for each login found.
     """
 
-    def __init__(
-        self,
-        url: str,
-        read_url: Callable[[], str],
-        now: Callable[[], float] = time.monotonic,
-        on_use: Callable[[], None] = lambda: None,
-    ) -> None:
+    def __init__(self, url: str, read_url: Callable[[], str], on_use: Callable[[], None]) -> None:
         self._read_url = read_url
         self._on_use = on_use
-        self._now = now
         self._lock = threading.RLock()
         self._credentials = Credentials([url])
         self._written = self._credentials.find(without_credentials(url))
@@ -149,9 +142,9 @@ class RenewedLogin:
     def ask_keyring(self, url: str) -> str | None:
         """Return the Authorization value for a second attempt, after a 401."""
         with self._lock:
-            if self._now() >= self._paused_until:
+            if time.monotonic() >= self._paused_until:
                 self.read_again()
-                self._paused_until = self._now() + RENEWAL_PAUSE
+                self._paused_until = time.monotonic() + RENEWAL_PAUSE
             if not self._has_changed:
                 self._credentials.ask_keyring(url)
             return self.find(url)

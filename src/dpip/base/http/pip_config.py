@@ -95,13 +95,12 @@ class PipSettings(NamedTuple):
         return None
 
 
-def environment_python(environ: Mapping[str, str] | None = None) -> Path:
+def environment_python(environ: Mapping[str, str] = os.environ) -> Path:
     """Return the Python whose pip is asked for its configuration.
 
     The first of these that has pip: the active virtual environment, the conda environment, the
     environment of dpip, Python on PATH.
     """
-    environ = os.environ if environ is None else environ
     folders = [environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX")]
     pythons = [environment_program(folder) for folder in folders if folder]
     pythons.append(Path(sys.executable))
@@ -222,14 +221,12 @@ class PipIndexes(NamedTuple):
 
     index_url: str
     connection: ConnectionSettings
-    find_links: tuple[str, ...] = ()
 
 
-def pip_indexes(own_url: str, environ: Mapping[str, str] | None = None) -> PipIndexes:
-    """Return `pip_index`, else the public index, with pip's other settings."""
-    environ = os.environ if environ is None else environ
+def pip_indexes(own_url: str, environ: Mapping[str, str] = os.environ) -> PipIndexes:
+    """Return `pip_index`, else the public index, and how pip connects."""
     url = pip_index(own_url, environ) or public_index(environment_python(environ)).url
-    return PipIndexes(url, connection_settings(environ), find_links(environ))
+    return PipIndexes(url, connection_settings(environ))
 
 
 def pip_index(own_url: str, environ: Mapping[str, str], *, undo_setup: bool = False) -> str | None:
@@ -318,10 +315,13 @@ def _variable(option: str) -> str:
     return f"PIP_{option.upper().replace('-', '_')}"
 
 
-def connection_settings(environ: Mapping[str, str] | None = None) -> ConnectionSettings:
+def connection_settings(environ: Mapping[str, str] = os.environ) -> ConnectionSettings:
     """Return how the user's pip connects, whichever index is asked."""
-    environ = os.environ if environ is None else environ
-    found = _connection(settings_on(_CONNECTION, environ), environ)
+    pip = settings_on(_CONNECTION, environ)
+    # pip's settings are written as its variables, so that one function ranks them against those
+    # of other programs, such as HTTPS_PROXY.
+    named = {variable: text for key, variable in _CONNECTION.items() if (text := pip.get(key))}
+    found = from_environment({**environ, **named})
     # The node has another working directory.
     return found._replace(
         certificates=tuple(map(_absolute, found.certificates)),
@@ -352,13 +352,6 @@ def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettin
             if any(option in text for option in undecided):
                 return pip_settings(environ)
     return PipSettings()
-
-
-def _connection(pip: PipSettings, environ: Mapping[str, str]) -> ConnectionSettings:
-    # pip's settings are written as its variables, so that one function ranks them against those
-    # of other programs, such as HTTPS_PROXY.
-    named = {variable: pip.get(key) or "" for key, variable in _CONNECTION.items()}
-    return from_environment({**environ, **{name: text for name, text in named.items() if text}})
 
 
 def _text(path: Path) -> str:
@@ -424,12 +417,17 @@ def cached_output(
     # Files that do not exist count too, so that a new one is noticed.
     states = [state(str(path)) for path in (python, installed, *configuration(python, environ))]
     place = Path(default_directory()) / FOLDER / digest
-    cached = _read(place)
-    if cached is not None and cached.get("states") == states:
-        return str(cached["answer"])
+    with contextlib.suppress(OSError, ValueError, LookupError, TypeError):
+        cached = json.loads(place.read_text("utf-8"))
+        if cached["states"] == states and isinstance(cached["answer"], str):
+            return cached["answer"]
     answer = ask()
     if "@" not in answer:
-        _write(place, json.dumps({"states": states, "answer": answer}))
+        # The cache only saves time; a full or read-only disk must not fail the command.
+        with contextlib.suppress(OSError):
+            for folder in (place.parent.parent, place.parent):
+                folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            replace(str(place), json.dumps({"states": states, "answer": answer}).encode())
     return answer
 
 
@@ -453,24 +451,6 @@ def pip_of(python: Path) -> Path | None:
     found = [path for pattern in patterns for path in root.glob(pattern)]
     # Several Pythons may share a prefix. Then it is not known which pip belongs to this one.
     return found[0] if len(found) == 1 else None
-
-
-def _read(place: Path) -> dict[str, object] | None:
-    try:
-        cached = json.loads(place.read_text("utf-8"))
-    except (OSError, ValueError):
-        return None
-    return cached if isinstance(cached, dict) and isinstance(cached.get("answer"), str) else None
-
-
-def _write(place: Path, text: str) -> None:
-    try:
-        for folder in (place.parent.parent, place.parent):
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace(str(place), text.encode())
-    except OSError:
-        # The cache only saves time; a full or read-only disk must not fail the command.
-        return
 
 
 def user_environment(environ: Mapping[str, str]) -> dict[str, str]:

@@ -17,8 +17,9 @@ if TYPE_CHECKING:
 
 def find_program(name: str | os.PathLike[str], path: str | None = None) -> str | None:
     """Return the file of a program, or None. `path` replaces PATH."""
+    name = os.fspath(name)
     if sys.platform == "win32":
-        name, folders = os.fspath(name), os.environ.get("PATH", "") if path is None else path
+        folders = os.environ.get("PATH", "") if path is None else path
         places = [""] if os.path.dirname(name) else filter(None, folders.split(os.pathsep))
         suffixes = (os.environ.get("PATHEXT") or ".COM;.EXE;.BAT;.CMD").lower().split(os.pathsep)
         if os.path.splitext(name)[1].lower() in suffixes:
@@ -28,10 +29,7 @@ def find_program(name: str | os.PathLike[str], path: str | None = None) -> str |
     else:
         # As `shutil.which` does. That module loads three compression libraries, and each install
         # would wait for them.
-        name, folders = (
-            os.fspath(name),
-            os.environ.get("PATH", os.defpath) if path is None else path,
-        )
+        folders = os.environ.get("PATH", os.defpath) if path is None else path
         places = [""] if os.path.dirname(name) else folders.split(os.pathsep) if folders else []
         files = (os.path.join(place, name) for place in places)
         return next((f for f in files if os.path.isfile(f) and os.access(f, os.X_OK)), None)
