@@ -16,7 +16,6 @@ import contextlib
 import logging
 import os
 import time
-from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
@@ -49,21 +48,13 @@ if TYPE_CHECKING:
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
 
+    Probe = Callable[[IndexClient], Awaitable[object]]
+    """A request to upstream that can be repeated to check whether it is reachable again."""
+
 
 log = logging.getLogger(__name__)
 LONGEST_PAUSE = 4.0
 """Maximum seconds between requests to an upstream that is down."""
-
-
-@dataclass(frozen=True, slots=True)
-class Probe:
-    """A request to upstream that can be repeated to check whether it is reachable again.
-
-    If `project` is None, the root list is requested instead.
-    """
-
-    project: str | None = None
-    repeat: Callable[[IndexClient], Awaitable[object]] | None = None
 
 
 class ConfiguredIndex:
@@ -94,8 +85,8 @@ class ConfiguredIndex:
         self._configured: tuple[str, list[str]] = "", []
         """The URL with credentials, and the state of pip's files when it was read."""
         self._login: RenewedLogin | None = None
-        self._probe = Probe()
-        """The last request that has failed."""
+        self._last_failed: tuple[str | None, Probe] = None, self._open_root
+        """The last request that has failed, and its project."""
         self._network_check: asyncio.Task[None] | None = None
         self.url = without_credentials(settings.index_url or "")
         """The URL of upstream without credentials; empty until it is known."""
@@ -154,12 +145,12 @@ class ConfiguredIndex:
         raise unknown_name
 
     @contextlib.contextmanager
-    def repeating(self, probe: Probe) -> Iterator[None]:
+    def repeating(self, project: str | None, probe: Probe) -> Iterator[None]:
         """Have `watch` repeat a request if the block fails."""
         try:
             yield
         except UpstreamUnavailable:
-            self._probe = probe
+            self._last_failed = project, probe
             raise
 
     @property
@@ -190,10 +181,10 @@ class ConfiguredIndex:
     ) -> AsyncIterator[FileStream]:
         """Open a file from `offset` on."""
         project = project_from_filename(url.partition("#")[0].rpartition("/")[2])
-        probe = Probe(project, lambda upstream: upstream.read_range(url, 0, 1))
+        repeating = self.repeating(project, lambda upstream: upstream.read_range(url, 0, 1))
         await self.prepare()
         async with contextlib.AsyncExitStack() as stack:
-            with self._ending_retries(url), self.repeating(probe), self.health.noting():
+            with self._ending_retries(url), repeating, self.health.noting():
                 await self.health.fail_if_absent()
                 opening = (await self.client()).open_file(url, offset=offset, known=known)
                 stream = await stack.enter_async_context(opening)
@@ -243,16 +234,15 @@ class ConfiguredIndex:
             while health.failure is not None:
                 await asyncio.sleep(pause)
                 pause = min(2 * pause, LONGEST_PAUSE)
-                if await self._is_answered(self._probe):
+                if await self._is_answered(*self._last_failed):
                     health.note_answer()
                     health.recoveries += 1
-            self._probe = Probe()
+            self._last_failed = None, self._open_root
             health.has_failed.clear()
 
-    async def _is_answered(self, probe: Probe) -> bool:
-        """Repeat a request, unless its project has become private."""
-        project, repeat = probe.project, probe.repeat
-        if project is None or repeat is None or self._is_private(project):
+    async def _is_answered(self, project: str | None, repeat: Probe) -> bool:
+        """Repeat a request; but that for the root list if its project is unknown or private."""
+        if project is None or self._is_private(project):
             repeat = self._open_root
         try:
             async with asyncio.timeout(self._settings.timeouts.probe):

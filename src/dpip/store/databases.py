@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack, closing
 from functools import cached_property
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING
 
 from dpip.home import Home
 from dpip.simple.routing import Routes
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-class Databases:
+class Databases(ExitStack[None]):
     """The two databases of a home. Close it after use, or use it as a context manager.
 
     `state` is opened first, so a home whose state is lost is refused before anything else is read.
@@ -23,27 +23,15 @@ class Databases:
     """
 
     def __init__(self, home: Path) -> None:
+        super().__init__()
         self.home = Home(home)
-        self._opened = ExitStack()
-        self.state = self._opened.enter_context(closing(State(home)))
-
-    def __enter__(self) -> Self:
-        """Return the databases."""
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Close the databases."""
-        self.close()
+        self.state = self.enter_context(closing(State(home)))
 
     @cached_property
     def catalog(self) -> Catalog:
         """The catalog in `cache.db`."""
-        return self._opened.enter_context(closing(Catalog(self.home.catalog)))
+        return self.enter_context(closing(Catalog(self.home.catalog)))
 
     def routes(self) -> Routes:
         """Read the routing table."""
         return Routes.from_patterns(self.state.routing_table())
-
-    def close(self) -> None:
-        """Commit and close everything."""
-        self._opened.close()

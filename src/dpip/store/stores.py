@@ -42,7 +42,7 @@ class Stores(Databases):
             copy_pages(self.home)
         archives = open_archives(home)
         self.blocks, remade = open_blocks(home, max_size=REINDEXED_AT_START)
-        self._opened.callback(self.blocks.close)
+        self.callback(self.blocks.close)
         self.contents = Archives(self.blocks, archives)
         """All archives; complete files are in `contents.files`."""
         self.catalog.check_against(self.contents.has)

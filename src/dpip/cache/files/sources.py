@@ -17,7 +17,7 @@ from dpip.simple.page import Validators
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import Callable
     from pathlib import Path
 
     from dpip.base.errors import DpipError
@@ -232,7 +232,8 @@ class _OriginReader(BlobReader):
                     record.url, offset=before, known=known
                 ) as stream:
                     self._source.transfers += 1
-                    if before and not record.is_verifiable and not _is_same(known, stream):
+                    is_same_version = known == stream.validators and known != Validators()
+                    if before and not record.is_verifiable and not is_same_version:
                         raise UpstreamInvalid(
                             f"{record.filename} may have changed during the download, and the"
                             " index gives no hash",
@@ -257,9 +258,12 @@ class _OriginReader(BlobReader):
     async def _copy(self, stream: FileStream, sink: Sink) -> None:
         self._check_size(stream.size)
         sink.start(stream.size)
-        async for chunk in _from(stream, sink.position):
-            self._check_size(sink.position + len(chunk))
-            await sink.write(chunk)
+        skip = max(0, sink.position - stream.offset)
+        async for chunk in stream.chunks:
+            if new := chunk[skip:]:
+                self._check_size(sink.position + len(new))
+                await sink.write(new)
+            skip = max(0, skip - len(chunk))
 
     def _check_size(self, size: int | None) -> None:
         if size is not None and size > self._request.max_size:
@@ -267,17 +271,3 @@ class _OriginReader(BlobReader):
                 f"{self._record.filename} is larger than {self._request.max_size} bytes",
                 hint="increase the setting max_file_size to allow it",
             )
-
-
-def _is_same(known: Validators | None, stream: FileStream) -> bool:
-    """Return whether a resumed transfer is of the same version of the file, by its validators."""
-    return known == stream.validators and known != Validators()
-
-
-async def _from(stream: FileStream, position: int) -> AsyncIterator[bytes]:
-    """Yield the bytes of a stream from `position` on."""
-    skip = position - stream.offset
-    async for chunk in stream.chunks:
-        if skip < len(chunk):
-            yield chunk[skip:] if skip > 0 else chunk
-        skip = max(0, skip - len(chunk))

@@ -44,6 +44,8 @@ class Selection(NamedTuple):
     described: frozenset[str]
     described_only: frozenset[str]
     """Wheels of which nothing but the metadata is stored, although the index offers none."""
+    is_complete: bool
+    """Whether all files of the page are available."""
 
 
 class AvailableFiles:
@@ -63,9 +65,7 @@ class AvailableFiles:
     ) -> None:
         self._catalog = catalog
         self._remote_files = remote_files
-        self._selections: TTLCache[Hashable, tuple[Selection, bool]] = TTLCache(
-            MAX_SELECTIONS, max_age, now
-        )
+        self._selections: TTLCache[Hashable, Selection] = TTLCache(MAX_SELECTIONS, max_age, now)
 
     async def apply(self, page: Page, request: PageRequest) -> Page:
         """Return a page for the purpose of a request.
@@ -76,24 +76,24 @@ class AvailableFiles:
         if request.purpose is Purpose.INSPECT or not (page.is_outage or only_stored):
             return page
         if only_stored:
-            selection, is_complete = await self._select(page, only_stored=True)
+            selection = await self._select(page, only_stored=True)
             if not selection.available:
                 raise ProjectNotFound(f"no file of {page.name!r} is stored")
+        elif (earlier := self._selections.get(page.content.version)) is not None:
+            selection = earlier
         else:
-            if (found := self._selections.get(page.content.version)) is None:
-                found = await self._select(page, only_stored=False)
-                self._selections[page.content.version] = found
-            selection, is_complete = found
+            selection = await self._select(page, only_stored=False)
+            self._selections[page.content.version] = selection
         page = replace(page, is_stale=True)
-        if is_complete and not selection.described_only:
+        if selection.is_complete and not selection.described_only:
             return page
         # A complete page only gains metadata files, which `for_install` adds for any purpose.
-        needs_yanks = request.purpose is Purpose.LOCK and not is_complete
+        needs_yanks = request.purpose is Purpose.LOCK and not selection.is_complete
         change = for_lock if needs_yanks else for_install
         return page.filtered(lambda project: change(project, selection), (change, selection))
 
-    async def _select(self, page: Page, *, only_stored: bool) -> tuple[Selection, bool]:
-        """Return what can be served of a page, and whether that is all of it."""
+    async def _select(self, page: Page, *, only_stored: bool) -> Selection:
+        """Return what can be served of a page."""
         catalog = self._catalog.for_index(page.index_url)
 
         def read() -> tuple[dict[str, File], set[str], set[str]]:
@@ -121,8 +121,8 @@ class AvailableFiles:
             for key in described - stored
             if files[key].is_wheel and files[key].core_metadata is None
         )
-        selection = Selection(frozenset(available), frozenset(described), described_only)
-        return selection, len(available) == len(files)
+        is_complete = len(available) == len(files)
+        return Selection(frozenset(available), frozenset(described), described_only, is_complete)
 
 
 def for_install(project: Project, selection: Selection) -> Project:

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Protocol
 
 from msgspec import structs
 
-from dpip.cache.configured import Probe
 from dpip.simple.client import Fetched, decoded, received
 from dpip.simple.repository import UpstreamUnavailable
 
@@ -57,7 +56,7 @@ class NearestPages:
             self._index.health.note_answer()
             return copy
         try:
-            with self._index.repeating(Probe(name, lambda index: index.fetch(name))):
+            with self._index.repeating(name, lambda index: index.fetch(name)):
                 return await ask(name, known)
         except UpstreamUnavailable:
             # A stale copy is only better than no answer at all.
