@@ -294,7 +294,7 @@ def test_error_when_the_disk_is_full(mirror: Mirror, monkeypatch: pytest.MonkeyP
     async def story() -> None:
         files = await listed(mirror)
         with monkeypatch.context() as patch:
-            patch.setattr(partial_download.PartWriter, "_append", full)
+            patch.setattr(partial_download.PartWriter, "_append_and_hash", full)
             with pytest.raises(DiskFull):
                 await receive(files)
         assert await receive(files) == DATA

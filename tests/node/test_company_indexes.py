@@ -10,7 +10,6 @@ import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from types import SimpleNamespace
 from urllib.parse import urljoin, urlsplit
 
 import pytest
@@ -74,9 +73,8 @@ def test_the_keyring_is_asked_again_but_not_for_each_refusal(
 ) -> None:
     url, now, tokens = "https://me@company.example/simple/", [1.0], iter("123")
     monkeypatch.setattr("dpip.base.http.credentials._from_keyring", lambda *_: ("me", next(tokens)))
-    monkeypatch.setattr(
-        "dpip.base.http.credentials.time", SimpleNamespace(monotonic=lambda: now[0])
-    )
+    clock = types.SimpleNamespace(monotonic=lambda: now[0])
+    monkeypatch.setattr("dpip.base.http.credentials.time", clock)
     login = RenewedLogin(url, lambda: url, lambda: None)
     assert login.ask_keyring(url) == login.ask_keyring(url) == basic("me", "1")
     now[0] += RENEWAL_PAUSE

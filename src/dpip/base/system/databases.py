@@ -97,7 +97,11 @@ def connect_or_replace(
                 raise
     renamed = rename_damaged(path)
     database = connect(path, format_)
-    salvage(renamed, database, format_.tables)
+    with contextlib.closing(sqlite3.connect(renamed)) as source:
+        for table in format_.tables:
+            # Each table ends at its first unreadable page.
+            with contextlib.suppress(sqlite3.DatabaseError):
+                _copy(table, source, database)
     mark.unlink(missing_ok=True)
     return database, renamed
 
@@ -202,14 +206,6 @@ def _statements(script: str) -> Iterator[str]:
         if sqlite3.complete_statement(statement):
             yield statement
             statement = ""
-
-
-def salvage(damaged: Path, into: sqlite3.Connection, tables: tuple[str, ...]) -> None:
-    """Copy all readable rows; each table ends at its first unreadable page."""
-    with contextlib.closing(sqlite3.connect(damaged)) as source:
-        for table in tables:
-            with contextlib.suppress(sqlite3.DatabaseError):
-                _copy(table, source, into)
 
 
 def _copy(table: str, source: sqlite3.Connection, into: sqlite3.Connection) -> None:

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import FetcherOf
     from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.disk import Archives
+    from dpip.settings import Settings
     from dpip.simple.routing import Routes
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.databases import Databases
@@ -383,21 +384,13 @@ class PublicCopies:
     Any index can list any hash, and lock files contain the hashes of private files. So a private
     file only becomes public if it can be downloaded from the public index that lists it.
 
-    Files larger than `max_size` bytes stay private.
+    Files larger than the setting `max_file_size` stay private.
     """
 
-    def __init__(
-        self,
-        private_files: PrivateFiles,
-        fetcher_of: FetcherOf,
-        *,
-        max_size: int,
-        offline: bool,
-    ) -> None:
-        self._private_files = private_files
+    def __init__(self, files: PrivateFiles, fetcher_of: FetcherOf, settings: Settings) -> None:
+        self._private_files = files
         self._fetcher_of = fetcher_of
-        self._max_size = max_size
-        self._offline = offline
+        self._settings = settings
         self._downloads: dict[str, asyncio.Task[None]] = {}
 
     async def is_public(self, key: str) -> bool:
@@ -414,7 +407,7 @@ class PublicCopies:
     async def _has_copy(self, key: str, record: FileRecord | None) -> bool:
         # Files of a subscribed IPFS index may come from our own blocks, which proves nothing.
         is_remote = record is not None and record.url.startswith(("https://", "http://"))
-        if record is None or not is_remote or self._offline or not is_sha256(key):
+        if record is None or not is_remote or self._settings.offline or not is_sha256(key):
             return False
         download = self._downloads.get(key)
         if download is None:
@@ -430,7 +423,7 @@ class PublicCopies:
             async for chunk in stream.chunks:
                 digest.update(chunk)
                 size += len(chunk)
-                if size > self._max_size:
+                if size > self._settings.max_file_size:
                     raise UpstreamInvalid(f"{record.filename} is too large")
         if digest.hexdigest() != record.key:
             raise UpstreamInvalid(f"{record.filename}: the SHA-256 differs from the index")

@@ -55,9 +55,7 @@ class PackageAccess:
             settings.private_readers, self._is_token, partial(has_session, owner)
         )
         self._private_files = private_files = index.private_files
-        self._copies = PublicCopies(
-            private_files, index.files_of, max_size=settings.max_file_size, offline=settings.offline
-        )
+        self._copies = PublicCopies(private_files, index.files_of, settings)
         self.public_blocks = PublicBlocks(stored.contents, private_files)
         self.reader_blocks = ReaderBlocks(stored.contents, private_files)
         self._owner = owner
