@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from pathlib import Path
 
 import pytest
 from tests.cache.homes import Mirror
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
-from tests.timeouts import patient
 
 from dpip.cache.files.files import Files
 from dpip.features.private.packages import PrivatePackages
@@ -18,7 +16,7 @@ from dpip.ipfs.disk import size_limit
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.repository import ArrivingFile
 from dpip.simple.upload import Upload
-from dpip.store.content_store import limit_of, maintain, opened, rebuild_archive
+from dpip.store.content_store import Limit, maintain, opened
 from dpip.store.databases import Databases
 
 
@@ -48,27 +46,22 @@ async def remove_and_fetch_again(mirror: Mirror, monkeypatch: pytest.MonkeyPatch
     keys = [mirror.index.add("demo", name(n), one).hashes["sha256"] for n, one in enumerate(data)]
     pages = mirror.pages()
     before = (await pages.page("demo")).json
-    used: list[str] = []
     with opened(mirror.home) as store:
-        files = Files(
-            archives=mirror.archives, catalog=mirror.catalog, downloader=mirror.downloader,
-            upstream=mirror.index, offline=False, rebuild_archive=partial(rebuild_archive, store),
-            on_use=used.append, timeouts=patient(),
-        )  # fmt: skip
+        files = Files(store, mirror.downloader, lambda _: mirror.index, offline=False)
         for n, key in enumerate(keys):
             assert await fetch(files, key, name(n)) == data[n]
         await asyncio.to_thread(maintain, store, 10**9)
         later = store.store.clock() + 86400
         monkeypatch.setattr(store.store, "clock", lambda: later)
+        files.used.clear()
         assert files.whole(keys[0], name(0)) is not None
-        assert used[-1] == keys[0]
-        store.touch(used[-1:])
+        assert files.used == {keys[0]}
+        store.touch(list(files.used))
         later += 3600
         with Databases(mirror.home) as databases:
-            room = limit_of(databases, 1)
             room_for_one = size_limit.store_size(store) // 2
             done = await asyncio.to_thread(
-                maintain, store, 10**9, limit=type(room)(room_for_one, room.spared, room.forget)
+                maintain, store, 10**9, limit=Limit(databases, room_for_one)
             )
         assert (done.removed, done.size) == (2, size_limit.store_size(store))
         assert done.size <= room_for_one
@@ -98,7 +91,7 @@ def test_private_packages_are_never_deleted(
                 )
         later = store.store.clock() + 86400
         monkeypatch.setattr(store.store, "clock", lambda: later)
-        assert maintain(store, 10**9, limit=limit_of(databases, 1)).removed == 1
+        assert maintain(store, 10**9, limit=Limit(databases, 1)).removed == 1
         assert [one.filename for one in store.listing()] == [name(0)]
 
 

@@ -30,7 +30,6 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from dpip.cache.files.fetchers import fetcher_for
 from dpip.ipfs import DAG_PB, RAW
 from dpip.ipfs.archive import is_sha256
 from dpip.ipfs.disk import RestrictedBlockstore
@@ -44,11 +43,11 @@ from dpip.store.owner_files import OwnerFiles, ReaderFiles
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
 
-    from dpip.cache.protocols import FileFetcher
+    from dpip.cache.protocols import FetcherOf
     from dpip.ipfs import CID, Blockstore
     from dpip.ipfs.disk import Archives
+    from dpip.settings import Settings
     from dpip.simple.routing import Routes
-    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.databases import Databases
 
@@ -111,16 +110,15 @@ class PrivateFiles:
 
     def __init__(
         self,
-        catalog: Catalog,
+        databases: Databases,
         archives: Archives,
         is_private: Callable[[str], bool],
         owner_files: OwnerFiles,
-        reader_files: ReaderFiles,
     ) -> None:
-        self._reader_files = reader_files
+        self._reader_files = ReaderFiles(databases.home.root)
         self.owner_files = owner_files
         """They are private too, and not even for readers."""
-        self._catalog = catalog
+        self._catalog = databases.catalog
         self._archives = archives
         self._is_private_project = is_private
         self.is_public_index: Callable[[str], bool] = lambda _: False
@@ -142,20 +140,16 @@ class PrivateFiles:
         """Routes whose files are in `_keys`, as ranges of names."""
         self._everything = False
         """Whether all projects are private, because the default source is not the public index."""
-        self.add(reader_files)
+        self.add(self._reader_files)
+        self.add(databases.state.uploaded_hashes())
 
     @classmethod
     def of(cls, databases: Databases, archives: Archives) -> PrivateFiles:
         """Return the private files of a home, by its present routes and uploads."""
-        routes, home = databases.routes(), databases.home.root
+        routes, owner_files = databases.routes(), OwnerFiles(databases.home.root)
         files = cls(
-            databases.catalog,
-            archives,
-            lambda name: routes.source_of(name) != DEFAULT_SOURCE,
-            OwnerFiles(home),
-            ReaderFiles(home),
+            databases, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE, owner_files
         )
-        files.add(databases.state.uploaded_hashes())
         files.add_routes(routes)
         return files
 
@@ -327,9 +321,8 @@ class PrivateFiles:
 
     def _is_public(self, key: str) -> bool:
         """Return whether a candidate is public after all."""
-        public = [
-            not self._is_private_project(project) for project, _ in self._catalog.listings(key)
-        ]
+        files = self._catalog.files_with_key(key)
+        public = [not self._is_private_project(file.project) for file in files]
         # It is a candidate only because the default source is private, and its project is one of
         # the exceptions that are routed to the public index.
         if public and all(public) and not self._has_key(key):
@@ -391,21 +384,13 @@ class PublicCopies:
     Any index can list any hash, and lock files contain the hashes of private files. So a private
     file only becomes public if it can be downloaded from the public index that lists it.
 
-    Files larger than `max_size` bytes stay private.
+    Files larger than the setting `max_file_size` stay private.
     """
 
-    def __init__(
-        self,
-        private_files: PrivateFiles,
-        upstream: FileFetcher,
-        *,
-        max_size: int,
-        offline: bool,
-    ) -> None:
-        self._private_files = private_files
-        self._upstream = upstream
-        self._max_size = max_size
-        self._offline = offline
+    def __init__(self, files: PrivateFiles, fetcher_of: FetcherOf, settings: Settings) -> None:
+        self._private_files = files
+        self._fetcher_of = fetcher_of
+        self._settings = settings
         self._downloads: dict[str, asyncio.Task[None]] = {}
 
     async def is_public(self, key: str) -> bool:
@@ -422,7 +407,7 @@ class PublicCopies:
     async def _has_copy(self, key: str, record: FileRecord | None) -> bool:
         # Files of a subscribed IPFS index may come from our own blocks, which proves nothing.
         is_remote = record is not None and record.url.startswith(("https://", "http://"))
-        if record is None or not is_remote or self._offline or not is_sha256(key):
+        if record is None or not is_remote or self._settings.offline or not is_sha256(key):
             return False
         download = self._downloads.get(key)
         if download is None:
@@ -434,11 +419,11 @@ class PublicCopies:
 
     async def _download(self, record: FileRecord) -> None:
         digest, size = hashlib.sha256(), 0
-        async with fetcher_for(self._upstream, record).open_file(record.url) as stream:
+        async with self._fetcher_of(record.project).open_file(record.url) as stream:
             async for chunk in stream.chunks:
                 digest.update(chunk)
                 size += len(chunk)
-                if size > self._max_size:
+                if size > self._settings.max_file_size:
                     raise UpstreamInvalid(f"{record.filename} is too large")
         if digest.hexdigest() != record.key:
             raise UpstreamInvalid(f"{record.filename}: the SHA-256 differs from the index")

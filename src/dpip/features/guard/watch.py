@@ -80,8 +80,8 @@ class Watch:
         catalog = self._guard.catalog
         used = set[str]()
         for (key, _), since in activity.downloads.items():
-            if listings := catalog.listings(key):
-                used.update(project_of(page) for page, _ in listings)
+            if files := catalog.files_with_key(key):
+                used.update(project_of(file.project) for file in files)
             else:
                 self._arriving[key] = since
         requests = {*used, *self._arrived(), *activity.requests}
