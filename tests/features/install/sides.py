@@ -19,7 +19,7 @@ import shutil
 import subprocess
 import sys
 import venv
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple, Self
@@ -160,13 +160,11 @@ class Sides:
         reason = output.getvalue().partition("pip does the job: ")[2].strip()
         return Outcome(code, output.getvalue(), self.files(), reason)
 
-    def _probe(
-        self, command: PipCommand, options: PipOptions, environ: Mapping[str, str]
-    ) -> SimpleNamespace:
+    def _probe(self, command: PipCommand, options: PipOptions) -> SimpleNamespace:
         """Ask the Python each question only once: that would be most of the time of a command."""
-        question = repr([*map(options.values, FOR_TAGS), environ])
+        question = repr([*map(options.values, FOR_TAGS), command.environ])
         if question not in self._facts:
-            self._facts[question] = PythonProbe(command, options, environ).answer()
+            self._facts[question] = PythonProbe(command, options).answer()
         return SimpleNamespace(answer=lambda: self._facts[question])
 
     def compare(self, *words: str, ignored: str = "", **variables: str) -> Outcome:

@@ -25,7 +25,7 @@ from dpip.features.install.signals import Stopped
 from dpip.resolver.installing import CoreMetadata, dependencies_in
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     from dpip.features.install.environment import PipCommand
     from dpip.features.install.options import PipOptions
@@ -47,12 +47,9 @@ def archive_requirement(name: str, file: CandidateFile) -> GivenOption:
 class PipBuilds:
     """Runs pip in the staging `folder`. Its methods raise LeftToPip, Stopped and OSError."""
 
-    def __init__(
-        self, command: PipCommand, options: PipOptions, environ: Mapping[str, str], folder: Path
-    ) -> None:
-        self._start = command.start
+    def __init__(self, command: PipCommand, options: PipOptions, folder: Path) -> None:
+        self._command = command
         self._options = [each for each in options.given if each.name in FOR_BUILDS]
-        self._environ = environ
         self._folder = folder
         self.trees: list[Path] = []
         """The prefixes that pip has installed into."""
@@ -97,7 +94,8 @@ class PipBuilds:
             requirements.write_text("\n".join(lines), "utf-8-sig")
             arguments += ["--no-deps", "--ignore-installed", "--quiet", "--no-input"]
             arguments += ["--disable-pip-version-check", "-r", str(requirements), *more]
-            words, environ = pip_process([*self._start, "install", *arguments], self._environ)
+            command = self._command
+            words, environ = pip_process([*command.start, "install", *arguments], command.environ)
             with (
                 Children() as children,
                 subprocess.Popen(

@@ -22,13 +22,14 @@ import shutil
 import struct
 from typing import TYPE_CHECKING
 
+from dpip.settings import find_home
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
 
     from dpip.features.install.environment import PythonFacts
     from dpip.features.install.workers import Workers
-    from dpip.store.bytecode import BytecodeStore
 
 RECORD, LEGACY_RECORD = "*.dist-info/RECORD", "*.egg-info/installed-files.txt"
 BYTES_PER_TASK = 2**17
@@ -103,18 +104,14 @@ class InstalledFiles:
 class Compiler:
     """Compiles for one Python, whose processes the `workers` are. Any thread may use it."""
 
-    def __init__(
-        self,
-        workers: Workers,
-        python: PythonFacts,
-        environ: Mapping[str, str],
-        store: BytecodeStore,
-    ) -> None:
+    def __init__(self, workers: Workers, python: PythonFacts, environ: Mapping[str, str]) -> None:
+        from dpip.store.bytecode import BytecodeStore  # noqa: PLC0415 - pip need not wait for it
+
         assert python.compiler is not None
         self._workers = workers
         self._facts = python.compiler
         self._environ = environ
-        self._store = store
+        self._store = BytecodeStore(find_home(environ=environ))
 
     def compile(self, files: InstalledFiles, wheel: str = "") -> None:
         """Write the bytecode of a distribution, and add it to its list of files. Raises OSError.

@@ -14,7 +14,12 @@ from typing import TYPE_CHECKING
 from dpip.base.quantities import OFF
 from dpip.client.environment import OUTSIDE
 from dpip.features.install import decision
-from dpip.features.install.environment import PipCommand, PythonProbe, read_settings
+from dpip.features.install.environment import (
+    ExaminedCommand,
+    PipCommand,
+    PythonProbe,
+    read_settings,
+)
 from dpip.features.install.options import LeftToPip, parse_arguments, with_settings
 from dpip.features.install.signals import Stopped, stopping_on_signals
 from dpip.features.install.with_pip import run_pip
@@ -22,7 +27,6 @@ from dpip.features.install.with_pip import run_pip
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from dpip.features.install.environment import PipFacts, PythonFacts
     from dpip.features.install.options import PipOptions
 
 USE_PIP = "DPIP_USE_PIP"
@@ -36,7 +40,7 @@ def run(words: Sequence[str], environ: Mapping[str, str], *, use_pip: bool = Fal
     """
     try:
         with stopping_on_signals():
-            return _Job(words, environ, use_pip=use_pip).run()
+            return _Job(PipCommand(words, environ), use_pip=use_pip).run()
     except Stopped as stopped:
         return stopped.exit_code
 
@@ -44,20 +48,18 @@ def run(words: Sequence[str], environ: Mapping[str, str], *, use_pip: bool = Fal
 class _Job:
     """One command. What is found out on dpip's way also serves pip's."""
 
-    def __init__(self, words: Sequence[str], environ: Mapping[str, str], *, use_pip: bool) -> None:
-        self._command = PipCommand(words)
-        self._environ = environ
-        self._use_pip = use_pip or environ.get(USE_PIP, "0").lower() not in {"", *OFF}
-        self._options: PipOptions | None = None
-        """With the settings; None as long as dpip does not know all that pip is told."""
-        self._python: PythonFacts | None = None
+    def __init__(self, command: PipCommand, *, use_pip: bool) -> None:
+        self._command = command
+        self._use_pip = use_pip or command.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
+        self._examined: ExaminedCommand | None = None
+        """None as long as dpip does not know all that pip is told."""
 
     def run(self) -> int:
         try:
             self._without_pip()
         except LeftToPip as reason:
             self._explain(f"pip does the job: {reason}")
-            return run_pip(self._command, self._options, self._python, self._environ)
+            return run_pip(self._command, self._examined)
         self._explain("dpip has done the job, because pip's result was certain")
         return 0
 
@@ -68,37 +70,36 @@ class _Job:
         except LeftToPip:
             if arguments.command == "install":
                 # To compile, dpip must know where pip installs, and whether bytecode is wanted.
-                self._examine(arguments, PythonProbe(self._command, arguments, self._environ))
+                self._examine(arguments, PythonProbe(self._command, arguments))
             raise
-        probe = PythonProbe(self._command, arguments, self._environ)
+        probe = PythonProbe(self._command, arguments)
         # Only now: it takes as long as the probe, and pip's way needs none of it.
         from dpip.features.install import fast_way  # noqa: PLC0415 - slow
 
-        options, python, pip = self._examine(arguments, probe)
-        decision.check_options(options)
-        decision.check_environment(options, python, pip)
-        fast_way.run(self._command, options, python, pip, self._environ)
+        examined = self._examine(arguments, probe)
+        decision.check_options(examined.options)
+        decision.check_environment(examined.options, examined.python, examined.pip)
+        fast_way.run(examined)
 
     def _check_arguments(self, arguments: PipOptions) -> None:
         if self._use_pip:
             raise LeftToPip(f"--use-pip or {USE_PIP} says so")
-        if OUTSIDE not in self._environ:
+        if OUTSIDE not in self._command.environ:
             raise LeftToPip("there is no node")
         decision.check_options(arguments)
 
-    def _examine(
-        self, arguments: PipOptions, probe: PythonProbe
-    ) -> tuple[PipOptions, PythonFacts, PipFacts]:
-        self._python = python = probe.answer()
+    def _examine(self, arguments: PipOptions, probe: PythonProbe) -> ExaminedCommand:
+        python = probe.answer()
         if python.pip is None:
             raise LeftToPip("dpip cannot examine this pip")
-        settings = read_settings(arguments.command, python.pip, self._environ)
-        self._options = with_settings(arguments, settings)
-        return self._options, python, python.pip
+        settings = read_settings(arguments.command, python.pip, self._command.environ)
+        options = with_settings(arguments, settings)
+        self._examined = ExaminedCommand(self._command, options, python, python.pip)
+        return self._examined
 
     def _explain(self, line: str) -> None:
-        if self._options is not None:
-            is_verbose = self._options.verbosity > 0
+        if self._examined is not None:
+            is_verbose = self._examined.options.verbosity > 0
         else:
             is_verbose = any(
                 word[:2] == "-v" or word == "--verbose" for word in self._command.arguments

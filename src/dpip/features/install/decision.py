@@ -67,8 +67,8 @@ def check_sources(options: PipOptions, pip: PipFacts) -> None:
         is_exempt = scheme == "http" and (host in _LOOPBACK or trusting.is_trusted(url))
         if scheme != "https" and not is_exempt:
             raise LeftToPip("an index is neither HTTPS nor a trusted host")
-    only_binary = [each.value for each in options.given if each.name == "only-binary"]
+    only_binary = set(options.values("only-binary"))
     in_files = any(each.name == "only-binary" and each.place == "file" for each in options.given)
-    is_without_builds = options.get("no-deps") or (set(only_binary) == {":all:"} and not in_files)
+    is_without_builds = options.get("no-deps") or (only_binary == {":all:"} and not in_files)
     if any(map(options.get, FOR_TAGS)) and not is_without_builds:
         raise LeftToPip("another platform needs --only-binary :all: or --no-deps")

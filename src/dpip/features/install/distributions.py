@@ -23,6 +23,8 @@ class PackageMetadata(NamedTuple):
     written: CoreMetadata
     record: Dependencies
     path: Path
+    has_headers: bool = False
+    """Whether it is a wheel with C headers."""
 
     @classmethod
     def parse(cls, text: bytes, path: Path) -> Self:

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -68,9 +68,10 @@ class PythonFacts(msgspec.Struct, frozen=True):
 
 
 class PipCommand:
-    """`PYTHON -m pip [--python TARGET] ARGUMENTS`, taken apart."""
+    """`PYTHON -m pip [--python TARGET] ARGUMENTS`, taken apart, and its variables."""
 
-    def __init__(self, words: Sequence[str]) -> None:
+    def __init__(self, words: Sequence[str], environ: Mapping[str, str]) -> None:
+        self.environ = environ
         self.start, self.arguments = list(words[:3]), list(words[3:])
         self.python = words[0]
         self.pip_folder = ""
@@ -83,12 +84,19 @@ class PipCommand:
                 self.python, self.pip_folder = target, str(pip.parent)
 
 
+class ExaminedCommand(NamedTuple):
+    """A command with all that decides its result. The `options` include pip's settings."""
+
+    command: PipCommand
+    options: PipOptions
+    python: PythonFacts
+    pip: PipFacts
+
+
 class PythonProbe:
     """Runs `probe.py`. The command can go on importing its modules meanwhile."""
 
-    def __init__(
-        self, command: PipCommand, options: PipOptions, environ: Mapping[str, str]
-    ) -> None:
+    def __init__(self, command: PipCommand, options: PipOptions) -> None:
         tags = {
             "version": "".join(map(str, python_version(options)[:2])) or None,
             "platforms": options.values("platform") or None,
@@ -100,7 +108,7 @@ class PythonProbe:
         self._process = subprocess.Popen(
             with_safe_path(command.python, "-c", code, question),
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-            env=environ,
+            env=command.environ,
         )  # fmt: skip
 
     def answer(self) -> PythonFacts:

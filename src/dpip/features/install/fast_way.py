@@ -20,11 +20,10 @@ import sys
 import time
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import local_path
 from dpip.base.units import counted, format_duration
@@ -46,15 +45,13 @@ from dpip.resolver.formats.requirements_txt import apply_names
 from dpip.resolver.installing import PipMayDiffer, PipRequest, admits, wheel_install
 from dpip.resolver.search.facts import Requirement
 from dpip.simple.filenames import release_of
-from dpip.store.bytecode import BytecodeStore
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from dpip.features.install.distributions import PackageMetadata
-    from dpip.features.install.environment import PipCommand, PipFacts, PythonFacts
+    from dpip.features.install.environment import ExaminedCommand
     from dpip.features.install.fetching import DownloadedFile
-    from dpip.features.install.options import PipOptions
     from dpip.resolver import UserRequirement
     from dpip.resolver.installing import PipChoice
     from dpip.resolver.search.facts import CandidateFile, Dependencies
@@ -68,32 +65,20 @@ INFO, WARNING, ERROR = 0, -1, -2
 """The lowest verbosity at which pip prints a message. Each `-q` is one less."""
 
 
-class _Message(NamedTuple):
-    text: str
-    level: int
-
-
-def run(
-    command: PipCommand,
-    options: PipOptions,
-    python: PythonFacts,
-    pip: PipFacts,
-    environ: Mapping[str, str],
-) -> None:
+def run(examined: ExaminedCommand) -> None:
     """Do the job of a command that `decision.py` has accepted. Raises LeftToPip, CannotWrite."""
-    began = time.monotonic()
+    began, options = time.monotonic(), examined.options
     is_install = options.command == "install"
-    target = Path(python.prefix if is_install else options.get("dest", ".")).expanduser()
+    target = Path(examined.python.prefix if is_install else options.get("dest", ".")).expanduser()
     no_space = CannotWrite(
         f"no space left in {target}", hint="free disk space; nothing was changed"
     )
     try:
-        wanted = WantedPackages(options, pip, environ)
+        wanted = WantedPackages(options, examined.pip, examined.command.environ)
         decision.check_options(wanted.options)
-        decision.check_sources(wanted.options, pip)
+        decision.check_sources(wanted.options, examined.pip)
         with staging(target) as folder:
-            builds = PipBuilds(command, wanted.options, environ, folder)
-            job = _Job(wanted, python, pip, environ, builds=builds, folder=folder)
+            job = _Job(examined._replace(options=wanted.options), wanted, folder)
             count = job.install() if is_install else job.download(target)
     except OSError as error:
         if error.errno in _NO_SPACE:
@@ -106,9 +91,9 @@ def run(
         raise LeftToPip(error.message) from None
     except _DOUBTS as error:
         raise LeftToPip(str(error)) from None
-    for message in job.messages:
-        if options.verbosity >= message.level:
-            (sys.stdout if message.level == INFO else sys.stderr).write(f"{message.text}\n")
+    for text, level in job.messages:
+        if options.verbosity >= level:
+            (sys.stdout if level == INFO else sys.stderr).write(f"{text}\n")
     if count and options.verbosity >= INFO:
         done = f"{options.command.title()}ed {counted(count, 'package')}"
         print_summary(f"{done} in {format_duration(time.monotonic() - began)}")
@@ -117,32 +102,19 @@ def run(
 class _Job:
     """The steps of one command, which work in the staging `folder`."""
 
-    def __init__(
-        self,
-        wanted: WantedPackages,
-        python: PythonFacts,
-        pip: PipFacts,
-        environ: Mapping[str, str],
-        *,
-        builds: PipBuilds,
-        folder: Path,
-    ) -> None:
+    def __init__(self, examined: ExaminedCommand, wanted: WantedPackages, folder: Path) -> None:
+        self._examined = examined
+        self._command, self._options, self._python, self._pip = examined
         self._wanted = wanted
-        self._options = wanted.options
-        self._python = python
-        self._pip = pip
-        self._environ = environ
-        self._builds = builds
+        self._builds = PipBuilds(self._command, self._options, folder)
         self._folder = folder
-        self._home = settings.find_home(environ=environ)
         self._installed: dict[str, PackageMetadata] = {}
         self._built: dict[str, PackageMetadata] = {}
         self._packages: dict[str, PackageMetadata] = {}
         """Those two, and the wheels."""
-        self._with_headers: set[str] = set()
         self._spellings: dict[str, list[str]] = {}
-        self.messages: list[_Message] = []
-        """What to print after success."""
+        self.messages: list[tuple[str, int]] = []
+        """What to print after success, each with its level."""
 
     def download(self, target: Path) -> int:
         """Save the files in a folder; return their number."""
@@ -194,7 +166,7 @@ class _Job:
         `have` are not downloaded again.
         """
         options, is_install = self._options, self._options.command == "install"
-        fetcher = PipFetcher(options, self._pip, self._environ, self._home, self._folder)
+        fetcher = PipFetcher(self._examined, self._folder)
         with closing(fetcher):
             request = self._request([*self._wanted.named, *direct], fetcher.sources)
             choices = fetcher.choose(request, self._build)
@@ -208,9 +180,7 @@ class _Job:
         self._packages = self._installed | self._built
         for name, file in files.items():
             if name not in self._built:
-                self._packages[name], has_headers = read_wheel(file.path, to_install=is_install)
-                if has_headers:
-                    self._with_headers.add(name)
+                self._packages[name] = read_wheel(file.path, to_install=is_install)
         self._check_extras(choices)
         names = [self._built[each.requirement.name].written.name for each in direct]
         self._spellings = spelling.spellings([*self._wanted.lines, *names], choices, self._packages)
@@ -331,17 +301,17 @@ class _Job:
         trees: PreparedTrees,
     ) -> None:
         """Unpack and compile the new packages on all cores. Those without a wheel were built."""
-        for name in self._with_headers:
-            if len(set(self._spellings[name])) > 1:
+        for name in wheels:
+            if self._packages[name].has_headers and len(set(self._spellings[name])) > 1:
                 raise LeftToPip(
                     f"the folder for the headers of {name} depends on the order of pip's work"
                 )
-        store, done = BytecodeStore(self._home), list[str]()
+        environ, done = self._command.environ, list[str]()
         with (
             progress(self._options, "installing") as line,
-            Workers(self._python.executable, self._environ) as workers,
+            Workers(self._python.executable, environ) as workers,
         ):
-            compiler = Compiler(workers, self._python, self._environ, store)
+            compiler = Compiler(workers, self._python, environ)
 
             def prepare(name: str) -> None:
                 choice, wheel = new[name], wheels.get(name)
@@ -368,7 +338,7 @@ class _Job:
         return self._name(choice) + specifier
 
     def _say(self, text: str, level: int = INFO) -> None:
-        self.messages.append(_Message(text, level))
+        self.messages.append((text, level))
 
 
 def _place(wanted: UserRequirement) -> str:

@@ -27,13 +27,14 @@ from dpip.home import Home
 from dpip.resolver import IndexConfig, Pin, ProxyKind, ResolveCache, Resolver
 from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of, is_standard_page
 from dpip.resolver.search.facts import FactRequest
+from dpip.settings import find_home
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
     from dpip.base.http.transport import Request, Response
-    from dpip.features.install.environment import PipFacts
+    from dpip.features.install.environment import ExaminedCommand
     from dpip.features.install.options import PipOptions
     from dpip.resolver.installing import PipChoice, PipRequest
     from dpip.resolver.search.facts import CandidateFile, Dependencies
@@ -75,17 +76,12 @@ class _PipTransport(Transport):
 class PipFetcher:
     """The requests of one command. Close it after use. Raises LeftToPip and DpipError.
 
-    `environ` has the proxy. Files go to `folder`, and parsed pages and metadata stay in the `home`.
+    The command's variables name the proxy. Files go to `folder`, and parsed pages and metadata stay
+    in the home.
     """
 
-    def __init__(
-        self,
-        options: PipOptions,
-        pip: PipFacts,
-        environ: Mapping[str, str],
-        home: Path,
-        folder: Path,
-    ) -> None:
+    def __init__(self, examined: ExaminedCommand, folder: Path) -> None:
+        options, pip, environ = examined.options, examined.pip, examined.command.environ
         self._options = options
         indexes, links = options.indexes(pip.default_index), options.values("find-links")
         for place in links:
@@ -107,7 +103,8 @@ class PipFetcher:
             (), tuple(links), refresh=True, proxy=ProxyKind.FILTER, may_build=False,
             whole_up_to=WHOLE_UP_TO,
         )  # fmt: skip
-        cache = ResolveCache(Home(home).resolver_cache / FILE_NAME, warn=lambda _line: None)
+        home = Home(find_home(environ=environ))
+        cache = ResolveCache(home.resolver_cache / FILE_NAME, warn=lambda _line: None)
         self._resolving = progress(options, "resolving")
         self._resolver = Resolver(
             config, cache, folder, time.time(), self._resolving.show, transport=transport

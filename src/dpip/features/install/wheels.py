@@ -33,8 +33,8 @@ _TEMPLATE = re.compile(
 )
 
 
-def read_wheel(path: Path, *, to_install: bool) -> tuple[PackageMetadata, bool]:
-    """Return the metadata of an ordinary wheel, and whether it has C headers.
+def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
+    """Return the metadata of an ordinary wheel.
 
     Raises LeftToPip, BadWheel, BadMetadata, OSError and `wheel_install.ZIP_ERRORS`.
     """
@@ -52,7 +52,7 @@ def read_wheel(path: Path, *, to_install: bool) -> tuple[PackageMetadata, bool]:
             oddity = _oddity(archive, names, info) if to_install else ""
     if oddity:
         raise LeftToPip(f"{path.name} is unusual: {oddity}")
-    return package, any(".data/headers/" in name for name in names)
+    return package._replace(has_headers=any(".data/headers/" in name for name in names))
 
 
 def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:

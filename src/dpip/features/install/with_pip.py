@@ -21,25 +21,18 @@ from dpip.client.target_environment import pip_process
 from dpip.features.install.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
 from dpip.features.install.options import ELSEWHERE
 from dpip.features.install.workers import Workers
-from dpip.settings import find_home
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from dpip.features.install.environment import PipCommand, PythonFacts
+    from dpip.features.install.environment import ExaminedCommand, PipCommand, PythonFacts
     from dpip.features.install.options import PipOptions
 
 
-def run_pip(
-    command: PipCommand,
-    options: PipOptions | None,
-    python: PythonFacts | None,
-    environ: Mapping[str, str],
-) -> int:
+def run_pip(command: PipCommand, examined: ExaminedCommand | None) -> int:
     """Run pip, compile what it has installed, and return its exit code."""
-    words = [*command.start, *command.arguments]
-    if options is None or python is None or python.compiler is None or not _compiles_here(options):
+    words, environ = [*command.start, *command.arguments], command.environ
+    if examined is None or examined.python.compiler is None or not _compiles_here(examined.options):
         return run(*pip_process(words, environ))
+    python = examined.python
     before = _records(python)
     code = run(*pip_process([*words, "--no-compile"], environ))
     if code != 0:
@@ -49,12 +42,9 @@ def run_pip(
     ]
     if not new:
         return 0
-    from dpip.store.bytecode import BytecodeStore  # noqa: PLC0415 - pip need not wait for it
-
-    store = BytecodeStore(find_home(environ=environ))
     try:
         with Workers(python.executable, environ) as workers:
-            compiler = Compiler(workers, python, environ, store)
+            compiler = Compiler(workers, python, environ)
             workers.for_each(new, lambda each: compiler.compile(InstalledFiles(*each)))
     except (OSError, ValueError, csv.Error) as error:
         sys.stderr.write(f"dpip: warning: not all bytecode was compiled: {error}\n")
