@@ -5,7 +5,12 @@ from pathlib import Path
 import pytest
 
 from dpip.resolver.formats.requirement import InvalidRequirement
-from dpip.resolver.formats.requirements_txt import BadLine, Inputs, parse_requirement, read
+from dpip.resolver.formats.requirements_txt import (
+    BadLine,
+    Inputs,
+    RequirementsReader,
+    parse_requirement,
+)
 from dpip.resolver.project.files import decode
 
 TOP = Path("/").absolute().as_uri()
@@ -13,7 +18,7 @@ TOP = Path("/").absolute().as_uri()
 
 
 def inputs(files: dict[str, str], **environ: str) -> Inputs:
-    return read("r.txt", files.__getitem__, working_directory="/here", environ=environ)
+    return RequirementsReader(files.__getitem__, "/here", environ).read("r.txt")
 
 
 def wanted(files: dict[str, str], **environ: str) -> list[str]:
@@ -101,8 +106,8 @@ def test_releases_by_name() -> None:
 def test_relative_find_links() -> None:
     files = {"r.txt": "-r sub/s.txt\n-f there", "sub/s.txt": "a\n-f here\n-f 'with space'"}
     there = {"sub/here", "sub/with space"}
-    found = read(
-        "r.txt", files.__getitem__, working_directory="/", environ={}, is_there=there.__contains__
+    found = RequirementsReader(files.__getitem__, "/", {}, is_there=there.__contains__).read(
+        "r.txt"
     )
     assert found.find_links == ["sub/here", "sub/with space", "there"]
 

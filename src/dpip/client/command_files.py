@@ -126,11 +126,10 @@ def _add_options(
     found: CommandFiles, path: Path, files: ProjectFiles, folder: Path, environ: Mapping[str, str]
 ) -> None:
     # Imported on demand: it takes 50 ms, and most commands name no such file.
-    from dpip.resolver.formats import requirements_txt
+    from dpip.resolver.formats.requirements_txt import RequirementsReader
 
-    inputs = requirements_txt.read(
-        str(path), files.includes(), working_directory=str(folder), environ=environ, keep_going=True
-    )
+    reader = RequirementsReader(files.includes(), str(folder), environ, keep_going=True)
+    inputs = reader.read(str(path))
     found.index_urls += [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]
     found.find_links += inputs.find_links
     found.trusted_hosts += inputs.trusted_hosts

@@ -7,14 +7,13 @@ plain is left to pip, and the options in files keep their order, on which pip's 
 from __future__ import annotations
 
 import re
-import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from dpip.features.install.options import FOR_TAGS, GivenOption, LeftToPip, parse_words
-from dpip.resolver.formats.requirements_txt import logical_lines, parse_requirement
+from dpip.resolver.formats.requirements_txt import logical_lines, parse_requirement, split_words
 from dpip.resolver.installing import applies
 from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import CandidateFile
@@ -102,9 +101,7 @@ class WantedPackages:
             line = _VARIABLE.sub(lambda found: self._environ.get(found[1]) or found[0], written)
             # The options begin at the first word with a dash.
             text, rest = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
-            options = list(
-                parse_words(shlex.split(rest) if _has_quotes(rest) else rest.split(), "file")
-            )
+            options = list(parse_words(split_words(rest), "file"))
             if text and all(each.name == "hash" and each.has_known_value for each in options):
                 hashes = [each.value for each in options]
                 self._add(GivenOption("", text, "file"), hashes, is_constraint=is_constraint)
@@ -154,8 +151,3 @@ class WantedPackages:
             )
             pin = GivenOption("", f"{package.name}=={package.version}", "file")
             self._add(pin, [f"sha256:{sha256}"])
-
-
-def _has_quotes(text: str) -> bool:
-    """A file with hashes has thousands of options, and `shlex` is slow."""
-    return re.search(r"""['"\\]""", text) is not None

@@ -24,7 +24,6 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.transport import Transport, get
 from dpip.features.resolve.indexes import index_config, way_to_indexes, with_connection_options
-from dpip.resolver.formats import requirements_txt
 from dpip.resolver.inputs import (
     ALL,
     ProjectReader,
@@ -214,17 +213,16 @@ def _choose(options: ResolveOptions, inputs: Inputs) -> None:
     """Apply the format and release options. Those in files are applied later, as in pip."""
     # Each option has an opposite, from whose list it removes its names. So with `--no-binary :all:
     # --only-binary numpy`, numpy alone comes as a wheel.
-    choose = requirements_txt.apply_names
     for value in options.no_binary:
-        choose(value, inputs.no_binary, inputs.only_binary)
+        inputs.apply("--no-binary", value)
     for value in options.only_binary:
-        choose(value, inputs.only_binary, inputs.no_binary)
+        inputs.apply("--only-binary", value)
     for value in options.all_releases:
-        choose(value, inputs.all_releases, inputs.only_final)
+        inputs.apply("--all-releases", value)
     if options.pre:
-        choose(ALL, inputs.all_releases, inputs.only_final)
+        inputs.apply("--pre")
     for value in options.only_final:
-        choose(value, inputs.only_final, inputs.all_releases)
+        inputs.apply("--only-final", value)
 
 
 def _check_python(options: ResolveOptions, path: str, requires_python: str) -> None:

@@ -25,12 +25,10 @@ from dpip.resolver.search.facts import Requirement
 from dpip.resolver.search.request import ALL, UserRequirement
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from dpip.resolver.search.facts import PackageSource
     from dpip.resolver.search.request import Resolution
-
-    Read = Callable[[str], str]
 
 _COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
 _OPTIONS_START = re.compile(r"\s(?=--?[a-zA-Z])")
@@ -125,30 +123,29 @@ class Inputs(msgspec.Struct):
     environments: list[str] = []
     required_environments: list[str] = []
 
-
-def read(
-    location: str,
-    text_of: Read,
-    *,
-    working_directory: str,
-    environ: Mapping[str, str],
-    constraints: bool = False,
-    into: Inputs | None = None,
-    is_there: Callable[[str], bool] = lambda _: False,
-    keep_going: bool = False,
-) -> Inputs:
-    """Read a requirements file, or with `constraints` a constraints file, and its includes.
-
-    `text_of(location)` returns the text of a path or a URL, or raises a DpipError. `is_there(path)`
-    returns whether a relative --find-links exists next to the file that contains it. Raises
-    BadLine and InvalidRequirement with file and line, or with `keep_going` adds them to `problems`.
-    """
-    inputs = Inputs() if into is None else into
-    # uv defines this variable.
-    environ = {"PROJECT_ROOT": working_directory, **environ}
-    file = _File(text_of, is_there, working_directory, environ, inputs, keep_going)
-    file.read(location, constraints=constraints)
-    return inputs
+    def apply(self, option: str, value: str = "") -> None:
+        """Obey an option of pip that only changes a setting, wherever it is given."""
+        match option:
+            case "--index-url":
+                self.index_url = value
+            case "--extra-index-url":
+                self.extra_index_urls.append(value)
+            case "--trusted-host":
+                self.trusted_hosts.append(value)
+            case "--no-binary":
+                apply_names(value, self.no_binary, self.only_binary)
+            case "--only-binary":
+                apply_names(value, self.only_binary, self.no_binary)
+            case "--all-releases" | "--pre":
+                apply_names(value or ALL, self.all_releases, self.only_final)
+            case "--only-final":
+                apply_names(value, self.only_final, self.all_releases)
+            case "--prefer-binary":
+                self.prefer_binary = True
+            case "--no-index":
+                self.no_index = True
+            case "--require-hashes" | "--no-require-hashes":
+                self.require_hashes = option == "--require-hashes"
 
 
 def parse_requirement(
@@ -162,112 +159,96 @@ def parse_requirement(
     return _given(text.strip(), working_directory, {}, origin, editable=editable)
 
 
-class _File(msgspec.Struct):
-    text_of: Read
-    is_there: Callable[[str], bool]
+class RequirementsReader(msgspec.Struct):
+    """Adds requirements files to `inputs`.
+
+    `text_of(location)` returns the text of a path or a URL, or raises a DpipError. `is_there(path)`
+    returns whether a relative --find-links exists next to the file that contains it.
+    """
+
+    text_of: Callable[[str], str]
     working_directory: str
     environ: Mapping[str, str]
-    inputs: Inputs
-    keep_going: bool
-    open: list[str] = []
+    inputs: Inputs = msgspec.field(default_factory=Inputs)
+    is_there: Callable[[str], bool] = lambda _: False
+    keep_going: bool = False
+    _open: list[str] = []
 
-    def read(self, location: str, *, constraints: bool) -> None:
-        if os.path.normpath(location) in map(os.path.normpath, self.open):
-            raise BadLine(f"{location} includes itself: {' → '.join(self.open)}")
-        if len(self.open) == MAX_DEPTH:
+    def __post_init__(self) -> None:
+        # uv defines this variable.
+        self.environ = {"PROJECT_ROOT": self.working_directory, **self.environ}
+
+    def read(self, location: str, *, constraints: bool = False) -> Inputs:
+        """Read a requirements file, or with `constraints` a constraints file, and its includes.
+
+        Raises BadLine and InvalidRequirement with file and line, or with `keep_going` adds them to
+        `problems`.
+        """
+        if os.path.normpath(location) in map(os.path.normpath, self._open):
+            raise BadLine(f"{location} includes itself: {' → '.join(self._open)}")
+        if len(self._open) == MAX_DEPTH:
             raise BadLine("files are included too deeply")
         text, shown = self.text_of(location), without_credentials(location)
-        self.open.append(location)
+        self._open.append(location)
         for number, line in logical_lines(text):
             origin = f"{shown}, line {number}"
             try:
-                self.line(line, origin, constraints=constraints)
+                self._line(line, origin, constraints=constraints)
             except (UsageError, ValueError) as error:
                 found = _with_origin(error, origin)
                 if not self.keep_going:
                     raise found from None
                 self.inputs.problems.append(found.message)
-        self.open.pop()
+        self._open.pop()
+        return self.inputs
 
-    def line(self, line: str, origin: str, *, constraints: bool) -> None:
-        if VARIABLE.fullmatch(line) and (value := self.expand(line)).startswith("-"):
+    def _line(self, line: str, origin: str, *, constraints: bool) -> None:
+        if VARIABLE.fullmatch(line) and (value := self._expand(line)).startswith("-"):
             line = value
         if editable := _EDITABLE.match(line):
             # Without quotes too, this may have spaces: `-e name @ URL ; marker`.
             line = line[editable.end() :]
-        elif line.startswith("-"):
-            self.options(list(_options(line)), origin, constraints=constraints)
-            return
-        text, *rest = _OPTIONS_START.split(line, maxsplit=1)
-        given = _given(
-            text.strip(), self.working_directory, self.environ, origin, editable=bool(editable)
-        )
-        self.add(given, list(_options(rest[0])) if rest else [], constraints=constraints)
+        into = self.inputs.constraints if constraints else self.inputs.requirements
+        if editable or not line.startswith("-"):
+            text, *rest = _OPTIONS_START.split(line, maxsplit=1)
+            options = _options("".join(rest))
+            into.append(self._requirement(text.strip(), options, origin, editable=bool(editable)))
+        elif (listed := list(_options(line)))[0][0] == "--editable":
+            into.append(self._requirement(listed[0][1], listed[1:], origin, editable=True))
+        else:
+            for option, written in listed:
+                self._option(option, written, origin)
 
-    def add(
-        self, given: UserRequirement, options: list[tuple[str, str]], *, constraints: bool
-    ) -> None:
+    def _requirement(
+        self, text: str, options: Iterable[tuple[str, str]], origin: str, *, editable: bool
+    ) -> UserRequirement:
+        given = _given(text, self.working_directory, self.environ, origin, editable=editable)
         hashes = []
         for option, value in options:
-            if option not in REQUIREMENT_OPTIONS:
-                self.inputs.warnings.append(
-                    f"{given.origin}: {option} is ignored after a requirement"
-                )
-            elif option == "--hash":
-                hashes.append(self.expand(value).lower())
+            if option == "--hash":
+                hashes.append(self._expand(value).lower())
             else:
-                self.inputs.warnings.append(f"{given.origin}: {option} is ignored")
-        given = msgspec.structs.replace(given, hashes=tuple(hashes))
-        (self.inputs.constraints if constraints else self.inputs.requirements).append(given)
+                where = "" if option in REQUIREMENT_OPTIONS else " after a requirement"
+                self.inputs.warnings.append(f"{origin}: {option} is ignored{where}")
+        return msgspec.structs.replace(given, hashes=tuple(hashes))
 
-    def expand(self, text: str) -> str:
+    def _expand(self, text: str) -> str:
         return expand_variables(text, self.environ)
 
-    def options(self, options: list[tuple[str, str]], origin: str, *, constraints: bool) -> None:
-        if options and options[0][0] == "--editable":
-            given = _given(
-                options[0][1], self.working_directory, self.environ, origin, editable=True
-            )
-            self.add(given, options[1:], constraints=constraints)
-            return
-        for option, written in options:
-            value = self.expand(written)
-            if option in {"--requirement", "--constraint"}:
-                # As in pip, `-r` gives requirements even in a constraints file.
-                self.read(_relative(self.open[-1], value), constraints=option == "--constraint")
-            elif option in REQUIREMENT_OPTIONS | {"--editable"}:
-                self.inputs.warnings.append(f"{origin}: {option} is ignored here")
-            elif option == "--find-links":
-                relative = value if "://" in value else _relative(self.open[-1], value)
-                self.inputs.find_links.append(relative if self.is_there(relative) else value)
-                self.inputs.written[value] = written
-            else:
-                self.setting(option, value)
-                self.inputs.written[value] = written
-
-    def setting(self, option: str, value: str) -> None:
-        inputs = self.inputs
-        match option:
-            case "--index-url":
-                inputs.index_url = value
-            case "--extra-index-url":
-                inputs.extra_index_urls.append(value)
-            case "--trusted-host":
-                inputs.trusted_hosts.append(value)
-            case "--no-binary":
-                apply_names(value, inputs.no_binary, inputs.only_binary)
-            case "--only-binary":
-                apply_names(value, inputs.only_binary, inputs.no_binary)
-            case "--all-releases" | "--pre":
-                apply_names(value or ALL, inputs.all_releases, inputs.only_final)
-            case "--only-final":
-                apply_names(value, inputs.only_final, inputs.all_releases)
-            case "--prefer-binary":
-                inputs.prefer_binary = True
-            case "--no-index":
-                inputs.no_index = True
-            case "--require-hashes" | "--no-require-hashes":
-                inputs.require_hashes = option == "--require-hashes"
+    def _option(self, option: str, written: str, origin: str) -> None:
+        value = self._expand(written)
+        if option in {"--requirement", "--constraint"}:
+            # As in pip, `-r` gives requirements even in a constraints file.
+            self.read(_relative(self._open[-1], value), constraints=option == "--constraint")
+        elif option in REQUIREMENT_OPTIONS | {"--editable"}:
+            self.inputs.warnings.append(f"{origin}: {option} is ignored here")
+        elif option == "--find-links":
+            relative = value if "://" in value else _relative(self._open[-1], value)
+            self.inputs.find_links.append(relative if self.is_there(relative) else value)
+            self.inputs.written[value] = written
+        else:
+            self.inputs.apply(option, value)
+            self.inputs.written[value] = written
 
 
 def _with_origin(error: UsageError | ValueError, origin: str) -> UsageError:
@@ -299,7 +280,8 @@ def logical_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield (line number, line). Joins continuations and removes comments."""
     start = 0
     parts: list[str] = []
-    for number, line in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
+    # The empty line ends a continuation at the end of the text.
+    for number, line in enumerate([*text.removeprefix("\ufeff").splitlines(), ""], 1):
         start = start if parts else number
         if line.endswith("\\") and not line.lstrip().startswith("#"):
             parts.append(line[:-1])
@@ -310,15 +292,17 @@ def logical_lines(text: str) -> Iterator[tuple[int, str]]:
         parts = []
         if joined:
             yield start, joined
-    rest = _COMMENT.sub("", "".join(parts)).strip()
-    if rest:
-        yield start, rest
+
+
+def split_words(text: str) -> list[str]:
+    """Split options as a shell does. Raises ValueError."""
+    # A file with hashes has thousands of options, and shlex is slow.
+    return shlex.split(text) if re.search(r"['\"\\]", text) else text.split()
 
 
 def _options(line: str) -> Iterator[tuple[str, str]]:
     """Yield options by their long names, each with its value. Raises BadLine and ValueError."""
-    # A file with hashes has thousands of options, and shlex is slow.
-    tokens = iter(shlex.split(line) if re.search(r"['\"\\]", line) else line.split())
+    tokens = iter(split_words(line))
     for token in tokens:
         option, _, value = token.partition("=")
         if not token.startswith("--") and len(token) > 2:

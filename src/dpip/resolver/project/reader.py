@@ -28,7 +28,7 @@ from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.lock_summary import is_lock
 from dpip.resolver.formats.pyproject import PROJECT_FILE
-from dpip.resolver.formats.requirements_txt import Inputs
+from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
 from dpip.resolver.formats.toml_document import BadProject, script_metadata
 from dpip.resolver.locations import file_url, fragment
 from dpip.resolver.names import normalize
@@ -113,16 +113,10 @@ class ProjectReader:
                 hint="export them with the tool that wrote the file",
             )
         before = len(self.inputs.requirements)
-        requirements_txt.read(
-            location,
-            self.files.includes(),
-            working_directory=str(self._directory),
-            environ=self._environ,
-            constraints=constraints,
-            into=self.inputs,
-            is_there=os.path.exists,
-            keep_going=self._keep_going,
-        )
+        text_of, directory = self.files.includes(), str(self._directory)
+        RequirementsReader(
+            text_of, directory, self._environ, self.inputs, os.path.exists, self._keep_going
+        ).read(location, constraints=constraints)
         for given in self.inputs.requirements[before:]:
             folder = folder_of(given.requirement.url)
             if folder is None:
