@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ast
+import inspect
 import re
 import tomllib
 import zipfile
@@ -245,7 +247,10 @@ def test_errors_name_file_and_line(checkout: Checkout, tables: str, said: str) -
 
 def test_the_reference_names_every_key_and_option() -> None:
     page = (ROOT / "docs" / "reference" / "project-files.md").read_text("utf-8")
-    known = {*settings.OBEYED, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT}
+    cases = ast.walk(ast.parse(inspect.getsource(settings)))
+    obeyed = {ast.literal_eval(each.value) for each in cases if isinstance(each, ast.MatchValue)}
+    assert "constraint-dependencies" in obeyed
+    known = {*obeyed, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT}
     known |= settings.INDEX_KEYS.union(sources.UV_SOURCE_KEYS, *sources.UV_SOURCE_KEYS.values())
     known |= requirements_txt.FLAGS | requirements_txt.OPTIONS
     known |= requirements_txt.REQUIREMENT_OPTIONS

@@ -1,14 +1,16 @@
 """The settings of a project that change which versions are chosen.
 
 Each key of uv is obeyed, or has no effect on a resolution, or gives a warning that names it. A key
-that is in no table here is of the third kind, so new keys of uv are not ignored in silence.
+that is not named here is of the third kind, so new keys of uv are not ignored in silence.
 docs/reference/project-files.md lists them.
 """
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+import msgspec
 
 from dpip.base.errors import UsageError
 from dpip.resolver import dates
@@ -22,12 +24,13 @@ from dpip.resolver.project.workspace import UV
 from dpip.resolver.search.request import ALL, RESOLUTIONS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Mapping
 
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
     from dpip.resolver.project.indexes import DeclaredIndex
     from dpip.resolver.project.workspace import ProjectFolder
+    from dpip.resolver.search.request import UserRequirement
 
 READ_ELSEWHERE = frozenset(
     {"sources", "workspace", "package", "dev-dependencies", "dependency-groups", "index", "pip"}
@@ -116,8 +119,8 @@ def apply_settings(project: ProjectFolder, inputs: Inputs, environ: Mapping[str,
     """Add the settings of a project's workspace to `inputs`. Raises BadProject."""
     root = project.root
     document, table = root.uv_settings
-    own = _Settings(root, root.document, inputs, environ)
-    settings = _Settings(root, document, inputs, environ)
+    own = _Settings(root.folder, root.document, inputs, environ)
+    settings = _Settings(root.folder, document, inputs, environ)
     if document is not root.document:
         for key in sorted(OF_PROJECTS & root.document.get(dict, *UV).keys()):
             own.apply((*UV, key))
@@ -125,7 +128,7 @@ def apply_settings(project: ProjectFolder, inputs: Inputs, environ: Mapping[str,
         for key in document.get(dict, *keys):
             settings.apply((*keys, key))
     if project is not root:
-        _Settings(project, project.document, inputs, environ).add_indexes("pyproject.toml")
+        _Settings(project.folder, project.document, inputs, environ).add_indexes("pyproject.toml")
     if document is not root.document:
         settings.add_indexes("uv.toml")
     own.add_indexes("pyproject.toml")
@@ -134,34 +137,75 @@ def apply_settings(project: ProjectFolder, inputs: Inputs, environ: Mapping[str,
             own.warn(("tool", "pdm", "resolution", key))
 
 
-class _Settings:
-    """Applies the keys of one document."""
+class _Settings(msgspec.Struct):
+    """Applies the keys of one document, which is in `folder`."""
 
-    def __init__(
-        self,
-        project: ProjectFolder,
-        document: TomlDocument,
-        inputs: Inputs,
-        environ: Mapping[str, str],
-    ) -> None:
-        self.folder = project.folder
-        self.document = document
-        self.inputs = inputs
-        self.environ = environ
+    folder: Path
+    document: TomlDocument
+    inputs: Inputs
+    environ: Mapping[str, str]
 
     def apply(self, keys: Keys) -> None:
-        key, value = str(keys[-1]), self.document.find(*keys)
         try:
-            if key in OBEYED:
-                OBEYED[key](self, keys)
-            elif key not in READ_ELSEWHERE | WITHOUT_EFFECT and value not in (
-                _AS_DPIP_DOES.get(key), False, [], {},
-            ):  # fmt: skip
-                self.warn(keys)
+            self._obey(keys)
         except UsageError as error:
             if "origin" in error.context:
                 raise
             raise self.document.error(keys, error.message) from None
+
+    def _obey(self, keys: Keys) -> None:  # noqa: PLR0912 - one for each key
+        inputs, document, value = self.inputs, self.document, self.document.find(*keys)
+        match keys[-1]:
+            case "constraint-dependencies":
+                inputs.constraints += self.requirements(keys)
+            case "override-dependencies":
+                inputs.overrides += self.requirements(keys)
+            case "build-constraint-dependencies":
+                inputs.build_constraints += self.requirements(keys)
+            case "exclude-dependencies":
+                inputs.excluded += [each.requirement.name for each in self.requirements(keys)]
+            case "environments":
+                inputs.environments += self.markers(keys)
+            case "required-environments":
+                inputs.required_environments += self.markers(keys)
+            case "index-url":
+                inputs.index_url = document.get(str, *keys)
+            case "extra-index-url":
+                inputs.extra_index_urls += self.texts(keys)
+            case "find-links":
+                inputs.find_links += map(self.place, self.texts(keys))
+            case "no-index":
+                inputs.no_index |= document.get(bool, *keys)
+            case "allow-insecure-host":
+                inputs.trusted_hosts += self.texts(keys)
+            case "no-binary" | "no-binary-package":
+                inputs.apply("--no-binary", self.names(keys))
+            case "no-build" | "no-build-package" | "only-binary":
+                inputs.apply("--only-binary", self.names(keys))
+            case "no-sources" | "no-sources-package":
+                apply_names(self.names(keys), inputs.no_sources, [])
+            case "prerelease":
+                self.prerelease(keys, ALL)
+            case "prerelease-package":
+                for name in document.get(dict, *keys):
+                    self.prerelease((*keys, name), normalize(name))
+            case "resolution":
+                if document.get(str, *keys) not in RESOLUTIONS:
+                    raise UsageError(f"resolution must be one of {', '.join(RESOLUTIONS)}")
+                inputs.resolution = value
+            case "exclude-newer":
+                inputs.exclude_newer = None if value is False else dates.date(str(value))
+            case "exclude-newer-package":
+                for name, date in document.get(dict, *keys).items():
+                    limit = dates.NEVER if date is False else dates.date(str(date))
+                    inputs.exclude_newer_packages[normalize(name)] = limit
+            case "config-settings":
+                for name, given in document.get(dict, *keys).items():
+                    values = given if isinstance(given, list) else [given]
+                    inputs.config_settings += [f"{name}={each}" for each in values]
+            case key if key not in READ_ELSEWHERE | WITHOUT_EFFECT:
+                if value not in (_AS_DPIP_DOES.get(str(key)), False, [], {}):
+                    self.warn(keys)
 
     def warn(self, keys: Keys, effect: str = "is ignored") -> None:
         self.inputs.warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
@@ -169,12 +213,12 @@ class _Settings:
     def texts(self, keys: Keys) -> list[str]:
         return [text for _, text in self.document.items(str, *keys)]
 
-    def names(self, keys: Keys) -> list[str]:
-        """Return a list of packages, or all of them for `true`."""
+    def names(self, keys: Keys) -> str:
+        """Return a list of packages, or all of them for `true`, as pip's options have it."""
         value = self.document.find(*keys)
-        return ([ALL] if value else []) if isinstance(value, bool) else self.texts(keys)
+        return (ALL if value else "") if isinstance(value, bool) else ",".join(self.texts(keys))
 
-    def requirements(self, keys: Keys) -> list[Any]:
+    def requirements(self, keys: Keys) -> list[UserRequirement]:
         """Return a list of requirements. Tables, which are for one dependent, give a warning."""
         found = []
         for at, item in self.document.items(object, *keys):
@@ -188,6 +232,17 @@ class _Settings:
         value = self.document.find(*keys)
         texts = [value] if isinstance(value, str) else self.texts(keys)
         return [requirement.parse(f"environment ; {text}").marker for text in texts]
+
+    def place(self, written: str) -> str:
+        """Return a value of --find-links. A path starts at the project."""
+        return written if "://" in written else relative_path(self.folder / written, Path.cwd())
+
+    def prerelease(self, keys: Keys, name: str) -> None:
+        mode, inputs = self.document.get(str, *keys), self.inputs
+        if mode in {"allow", "disallow"}:
+            (inputs.all_releases if mode == "allow" else inputs.only_final).append(name)
+        elif mode not in {"if-necessary", "if-necessary-or-explicit"}:
+            self.warn(keys)
 
     # -- indexes
 
@@ -224,105 +279,10 @@ class _Settings:
             if is_default:
                 self.warn((*index.keys, "default"), "is ignored for an explicit index")
         elif index.is_flat:
-            self.add_find_links(url)
+            inputs.find_links.append(self.place(url))
         elif not url.startswith(("http://", "https://", "${")):
             raise self.document.error(index.keys, f"dpip cannot read the index {index.name!r}")
         elif is_default:
             inputs.index_url = inputs.index_url or url
         else:
             inputs.extra_index_urls.append(url)
-
-    def add_find_links(self, place: str) -> None:
-        self.inputs.find_links.append(
-            place if "://" in place else relative_path(self.folder / place, Path.cwd())
-        )
-
-    def find_links(self, keys: Keys) -> None:
-        for place in self.texts(keys):
-            self.add_find_links(place)
-
-    def index_url(self, keys: Keys) -> None:
-        self.inputs.index_url = self.document.get(str, *keys)
-
-    def no_index(self, keys: Keys) -> None:
-        self.inputs.no_index |= self.document.get(bool, *keys)
-
-    # -- versions and files
-
-    def no_binary(self, keys: Keys) -> None:
-        apply_names(",".join(self.names(keys)), self.inputs.no_binary, self.inputs.only_binary)
-
-    def only_binary(self, keys: Keys) -> None:
-        apply_names(",".join(self.names(keys)), self.inputs.only_binary, self.inputs.no_binary)
-
-    def no_sources(self, keys: Keys) -> None:
-        apply_names(",".join(self.names(keys)), self.inputs.no_sources, [])
-
-    def prerelease(self, keys: Keys, name: str = ALL) -> None:
-        mode, inputs = self.document.get(str, *keys), self.inputs
-        if mode in {"allow", "disallow"}:
-            (inputs.all_releases if mode == "allow" else inputs.only_final).append(name)
-        elif mode not in {"if-necessary", "if-necessary-or-explicit"}:
-            self.warn(keys)
-
-    def prerelease_package(self, keys: Keys) -> None:
-        for name in self.document.get(dict, *keys):
-            self.prerelease((*keys, name), normalize(name))
-
-    def resolution(self, keys: Keys) -> None:
-        value = self.document.get(str, *keys)
-        if value not in RESOLUTIONS:
-            raise UsageError(f"resolution must be one of {', '.join(RESOLUTIONS)}")
-        self.inputs.resolution = RESOLUTIONS[RESOLUTIONS.index(value)]
-
-    def exclude_newer(self, keys: Keys) -> None:
-        value = self.document.find(*keys)
-        self.inputs.exclude_newer = None if value is False else dates.date(str(value))
-
-    def exclude_newer_package(self, keys: Keys) -> None:
-        for name, value in self.document.get(dict, *keys).items():
-            limit = dates.NEVER if value is False else dates.date(str(value))
-            self.inputs.exclude_newer_packages[normalize(name)] = limit
-
-    def exclude_dependencies(self, keys: Keys) -> None:
-        self.inputs.excluded += [each.requirement.name for each in self.requirements(keys)]
-
-    def config_settings(self, keys: Keys) -> None:
-        for name, value in self.document.get(dict, *keys).items():
-            values = value if isinstance(value, list) else [value]
-            self.inputs.config_settings += [f"{name}={each}" for each in values]
-
-
-def _adding(
-    field: str, read: Callable[[_Settings, Keys], list[Any]]
-) -> Callable[[_Settings, Keys], None]:
-    """Return a function that adds the value of a key to a list in `Inputs`."""
-    return lambda settings, keys: getattr(settings.inputs, field).extend(read(settings, keys))
-
-
-OBEYED: Mapping[str, Callable[[_Settings, Keys], None]] = {
-    "constraint-dependencies": _adding("constraints", _Settings.requirements),
-    "override-dependencies": _adding("overrides", _Settings.requirements),
-    "build-constraint-dependencies": _adding("build_constraints", _Settings.requirements),
-    "exclude-dependencies": _Settings.exclude_dependencies,
-    "environments": _adding("environments", _Settings.markers),
-    "required-environments": _adding("required_environments", _Settings.markers),
-    "index-url": _Settings.index_url,
-    "extra-index-url": _adding("extra_index_urls", _Settings.texts),
-    "find-links": _Settings.find_links,
-    "no-index": _Settings.no_index,
-    "allow-insecure-host": _adding("trusted_hosts", _Settings.texts),
-    "no-binary": _Settings.no_binary,
-    "no-binary-package": _Settings.no_binary,
-    "no-build": _Settings.only_binary,
-    "no-build-package": _Settings.only_binary,
-    "only-binary": _Settings.only_binary,
-    "no-sources": _Settings.no_sources,
-    "no-sources-package": _Settings.no_sources,
-    "prerelease": _Settings.prerelease,
-    "prerelease-package": _Settings.prerelease_package,
-    "resolution": _Settings.resolution,
-    "exclude-newer": _Settings.exclude_newer,
-    "exclude-newer-package": _Settings.exclude_newer_package,
-    "config-settings": _Settings.config_settings,
-}
