@@ -7,6 +7,7 @@ import json
 import pytest
 
 from dpip.resolver.formats import read_locks
+from dpip.resolver.formats.lock_summary import is_lock
 from dpip.resolver.formats.read_locks import BadLockFile, Lock, LockedPackage
 from dpip.resolver.markers.environment import target
 
@@ -68,15 +69,13 @@ UV += "".join(
 )
 
 
-def names(lock: Lock | None) -> set[str]:
-    assert lock is not None
+def names(lock: Lock) -> set[str]:
     return {f"{package.name} {package.version}" for package in lock.packages}
 
 
 def test_uv_locks_what_the_projects_need_with_all_extras_and_groups() -> None:
     lock = read_locks.read("uv.lock", UV, LINUX)
     assert names(lock) == {"web 3.0", "speedups 1", "torch 2.0+cpu"}
-    assert lock is not None
     assert set(lock.folders) == {".", "packages/member"}
     by_name = {package.name: package for package in lock.packages}
     assert by_name["web"] == LockedPackage("web", "3.0", (HASH,), INDEX)
@@ -248,4 +247,4 @@ def test_invalid_files_are_errors(name: str, text: str) -> None:
 
 
 def test_other_files_are_no_lock_files() -> None:
-    assert read_locks.read("Cargo.lock", "", LINUX) is None
+    assert not is_lock("Cargo.lock")

@@ -55,7 +55,6 @@ def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
 
 def _add_lock(path: Path, files: ProjectFiles, found: MirrorInputs) -> None:
     lock = read_lock(path.name, files.text(path), None)
-    assert lock is not None
     for package in (*lock.packages, *lock.others):
         if package.url:
             found.warnings.append(f"{path}: {package.name} is not from an index")

@@ -338,7 +338,6 @@ def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None
 
 def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
     lock = read_lock(path.name, files.text(path), target)
-    assert lock is not None
     if path.name == "pdm.lock":
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
     needs.locked += lock.packages

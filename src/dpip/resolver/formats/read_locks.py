@@ -24,7 +24,7 @@ from dpip.resolver.names import normalize
 from dpip.simple.model import is_valid_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator
 
     from dpip.resolver.markers.environment import Target
 
@@ -71,17 +71,19 @@ class Lock(msgspec.Struct, frozen=True):
     """Of uv.lock and pdm.lock: the (package, extra) pairs that were asked for, normalized."""
 
 
-def read(filename: str, text: str, target: Target | None) -> Lock | None:
-    """Read a lock file by its name; None if this is not one. Raises BadLockFile.
+def read(filename: str, text: str, target: Target | None) -> Lock:
+    """Read a lock file, whose name says its format (`is_lock`). Raises BadLockFile.
 
     Without a target, the packages are those of all environments.
     """
-    reader = _READERS.get(format_of(filename))
-    if reader is None:
-        return None
     try:
-        parsed = json.loads(text) if filename == "Pipfile.lock" else tomllib.loads(text)
-        lock = reader(parsed, target)
+        match format_of(filename):
+            case "uv":
+                lock = _read_uv(tomllib.loads(text), target)
+            case "pipenv":
+                lock = _read_pipenv(json.loads(text), target)
+            case _:
+                lock = _read_marked(tomllib.loads(text), target)
     except (ValueError, msgspec.MsgspecError, RecursionError) as error:
         raise BadLockFile(f"{filename} is invalid: {str(error) or 'nested too deeply'}") from None
     for package in (*lock.packages, *lock.others):
@@ -105,8 +107,10 @@ class _File(msgspec.Struct):
     hash: str = ""
     hashes: dict[str, str] = {}
 
-    def hashes_of(self) -> Iterator[str]:
-        yield from filter(None, [self.hash, f"sha256:{self.hashes.get('sha256', '')}"])
+
+def _hashes_of(files: Iterable[_File | None]) -> tuple[str, ...]:
+    given = filter(None, files)
+    return _hashes(x for file in given for x in (file.hash, f"sha256:{file.hashes.get('sha256')}"))
 
 
 def _hashes(written: Iterable[str]) -> tuple[str, ...]:
@@ -238,12 +242,11 @@ def _read_uv(parsed: Any, target: Target | None) -> Lock:
 
 
 def _uv_package(package: _UvPackage) -> LockedPackage:
-    files = [*package.wheels, *([package.sdist] if package.sdist else [])]
     source = package.source
     return LockedPackage(
         normalize(package.name),
         package.version,
-        _hashes(file.hash for file in files),
+        _hashes_of([*package.wheels, package.sdist]),
         source.registry,
         source.git or source.url or source.path,
         is_archive=is_web_url(source.url),
@@ -290,18 +293,16 @@ class _Package(msgspec.Struct):
 
     def locked(self) -> LockedPackage:
         """Return the package without what concerns the environment."""
-        files = [*self.files, *self.wheels, *([self.sdist] if self.sdist else [])]
+        files = [*self.files, *self.wheels, self.sdist, msgspec.convert(self.archive, _File)]
         of_index = self.source.get("type", "legacy") == "legacy"
         url = self.git or self.url or str(self.vcs.get("url") or self.archive.get("url") or "")
-        if self.archive:
-            files.append(msgspec.convert(self.archive, _File))
         archive = self.url or str(self.archive.get("url", ""))
         if self.source.get("type") == "url":
             archive = self.source.get("url", "")
         return LockedPackage(
             normalize(self.name),
             self.version,
-            _hashes(each for file in files for each in file.hashes_of()),
+            _hashes_of(files),
             self.index or (self.source.get("url", "") if of_index else ""),
             url if of_index else self.source.get("url", ""),
             is_archive=is_web_url(archive),
@@ -385,19 +386,15 @@ class _PipenvMeta(msgspec.Struct):
     sources: list[_PipenvSource] = []
 
 
-class _Pipfile(msgspec.Struct):
-    meta: _PipenvMeta = msgspec.field(name="_meta", default_factory=_PipenvMeta)
-
-
 def _read_pipenv(parsed: Any, target: Target | None) -> Lock:
-    lock = msgspec.convert(parsed, _Pipfile)
+    tables = msgspec.convert(parsed, dict[str, Any])
+    meta = msgspec.convert(tables.pop("_meta", {}), _PipenvMeta)
     # Besides "default" and "develop", a project may have categories of its own.
-    tables = [table for name, table in parsed.items() if name != "_meta"]
-    categories = msgspec.convert(tables, list[dict[str, _PipenvPackage]])
+    categories = msgspec.convert([*tables.values()], list[dict[str, _PipenvPackage]])
     listed = [item for category in categories for item in category.items()]
     needed = [(name, each) for name, each in listed if _applies(each.markers, target)]
     # A source may also be a variable.
-    urls = {each.name: each.url if _REMOTE.match(each.url) else "" for each in lock.meta.sources}
+    urls = {each.name: each.url if _REMOTE.match(each.url) else "" for each in meta.sources}
     default = next(iter(urls.values()), "")
     return Lock(
         _unique(
@@ -414,13 +411,3 @@ def _read_pipenv(parsed: Any, target: Target | None) -> Lock:
         ),
         tuple(each.path for _, each in needed if each.path),
     )
-
-
-_READERS: Mapping[str, Callable[[Any, Target | None], Lock]] = {
-    "uv": _read_uv,
-    "poetry": _read_marked,
-    "pdm": _read_marked,
-    "pylock": _read_marked,
-    "pipenv": _read_pipenv,
-}
-"""Readers by format."""
