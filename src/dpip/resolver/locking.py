@@ -14,14 +14,13 @@ from dpip.resolver.formats.earlier_lock import EarlierLock
 from dpip.resolver.formats.earlier_lock import read as read_earlier_lock
 from dpip.resolver.formats.lockfile import as_json
 from dpip.resolver.formats.lockfile import requirements as as_requirements
-from dpip.resolver.formats.portable import OutputPlace, index_options, portable
+from dpip.resolver.formats.portable import index_options, portable
 from dpip.resolver.formats.pylock import render as as_pylock
 from dpip.resolver.kept_pins import moved_commits, with_kept_hashes
 from dpip.resolver.missing_hashes import with_hashes
 
 __all__ = [
     "EarlierLock",
-    "OutputPlace",
     "as_json",
     "as_pylock",
     "as_requirements",

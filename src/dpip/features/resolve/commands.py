@@ -49,7 +49,6 @@ from dpip.resolver.inputs import (
 )
 from dpip.resolver.locking import (
     EarlierLock,
-    OutputPlace,
     as_json,
     as_pylock,
     as_requirements,
@@ -373,10 +372,9 @@ def rendered(
     solution: Solution, request: ResolveRequest, given: CommandInputs, args: argparse.Namespace
 ) -> tuple[str, list[str]]:
     """Return the solution in the requested format, and warnings."""
-    inputs, here = given.inputs, Path.cwd()
+    inputs = given.inputs
     folder = _lock_folder(args) if args.format == "pylock" else None
-    place = OutputPlace(here, os.environ, folder)
-    solution = portable(_emitted(solution, request, args), inputs, place)
+    solution = portable(_emitted(solution, request, args), inputs, os.environ, folder)
     warnings = [*solution.warnings, *(_without_hashes(solution) if args.generate_hashes else ())]
     excluded = ", ".join(sorted(set(inputs.excluded)))
     header = f"# Excluded: {excluded}\n" if excluded else ""
@@ -398,7 +396,7 @@ def rendered(
         )
     # With --index-url, the main index of the files was not used.
     with_all = args.emit_index_url or (args.index_url and inputs.index_url)
-    options = index_options(solution, inputs, here, _indexes(given) if with_all else ())
+    options = index_options(solution, inputs, _indexes(given) if with_all else ())
     body = as_requirements(
         solution,
         hashes=args.generate_hashes,

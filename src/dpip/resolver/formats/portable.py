@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-import msgspec
 from msgspec.structs import replace
 
 from dpip.base.http.urls import path_of, without_credentials
@@ -33,25 +32,22 @@ if TYPE_CHECKING:
     from dpip.resolver.search.result import Pin, Solution
 
 
-class OutputPlace(msgspec.Struct, frozen=True):
-    """What locations in an output file depend on."""
+def portable(
+    solution: Solution, inputs: Inputs, environ: Mapping[str, str], lock_folder: Path | None
+) -> Solution:
+    """Return a solution whose files have the URL or path to write, in place of their real URL.
 
-    working_directory: Path
-    environ: Mapping[str, str]
-    lock_folder: Path | None = None
-    """For pylock.toml, whose paths start at its folder and are never URLs."""
-
-
-def portable(solution: Solution, inputs: Inputs, place: OutputPlace) -> Solution:
-    """Return a solution whose files have the URL or path to write, in place of their real URL."""
+    Paths start at the working directory. `lock_folder` is for pylock.toml, whose paths start at its
+    folder and are never URLs.
+    """
     indexes = [*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)]
     # Logins are not part of the URLs of files, and a user name may be any short word.
     names = {name for url in indexes for name in VARIABLE.findall(re.sub("//[^/]*@", "//", url))}
-    values = {name: without_credentials(place.environ.get(name, "")) for name in sorted(names)}
+    values = {name: without_credentials(environ.get(name, "")) for name in sorted(names)}
     relative = [
         each for each in inputs.find_links if not _is_absolute(inputs.written.get(each, "."))
     ]
-    here = place.working_directory
+    here = Path.cwd()
     roots = [here, *(Path(os.path.normpath(here / each)) for each in relative)]
 
     def hidden(url: str) -> str:
@@ -60,14 +56,13 @@ def portable(solution: Solution, inputs: Inputs, place: OutputPlace) -> Solution
         return url
 
     def listed(file: CandidateFile) -> CandidateFile:
-        url = (
-            _unwritten(file.url, roots, place) if file.url.startswith("file:") else hidden(file.url)
-        )
+        is_local = file.url.startswith("file:")
+        url = _unwritten(file.url, roots, lock_folder) if is_local else hidden(file.url)
         return replace(file, url=url, index=hidden(file.index))
 
     def changed(pin: Pin) -> Pin:
         if pin.url:
-            file = replace(pin.file, url=_direct(pin, place))
+            file = replace(pin.file, url=_direct(pin, lock_folder))
             return replace(pin, file=file, files=(file,))
         return replace(pin, file=listed(pin.file), files=tuple(map(listed, pin.files)))
 
@@ -83,12 +78,12 @@ def _is_absolute(written: str) -> bool:
     return Path(written).is_absolute() or ("${" not in written and ":/" in written)
 
 
-def _unwritten(url: str, roots: Sequence[Path], place: OutputPlace) -> str:
+def _unwritten(url: str, roots: Sequence[Path], lock_folder: Path | None) -> str:
     """Return the location of a local file that the user has not named: relative below `roots`."""
     path = path_of(url)
     if not any(map(path.is_relative_to, roots)):
         return url
-    return relative_path(path, place.lock_folder or place.working_directory)
+    return relative_path(path, lock_folder or Path.cwd())
 
 
 def requested_revision(pin: Pin) -> str:
@@ -103,7 +98,7 @@ def _hides_revision(pin: Pin) -> bool:
     return bool(has_revision) and not split_revision(pin.written or pin.url)[1]
 
 
-def _direct(pin: Pin, place: OutputPlace) -> str:
+def _direct(pin: Pin, lock_folder: Path | None) -> str:
     written = without_password(pin.written or pin.url)
     _, mark, fragment = pin.url.partition("#")
     if pin.url.startswith("git+"):
@@ -115,12 +110,12 @@ def _direct(pin: Pin, place: OutputPlace) -> str:
     if not pin.url.startswith("file:"):
         return written
     if not pin.written:
-        location = _unwritten(pin.url, [place.working_directory], place)
+        location = _unwritten(pin.url, [Path.cwd()], lock_folder)
         return location if location == pin.url else location + mark + fragment
-    if place.lock_folder is None:
+    if lock_folder is None:
         return written
     path = path_of(pin.url)
-    return path.as_posix() if _is_absolute(written) else relative_path(path, place.lock_folder)
+    return path.as_posix() if _is_absolute(written) else relative_path(path, lock_folder)
 
 
 def requirement_text(pin: Pin) -> str:
@@ -139,21 +134,17 @@ def requirement_text(pin: Pin) -> str:
     return f"-e {location}"
 
 
-def index_options(
-    solution: Solution, inputs: Inputs, working_directory: Path, named: Sequence[str] = ()
-) -> str:
+def index_options(solution: Solution, inputs: Inputs, named: Sequence[str]) -> str:
     """Return the lines of a requirements file that say where its packages are found.
 
     These are the places in the input files, and the indexes of sources. `named` replaces the
     indexes of the input files; the last one is the main index.
     """
-    lines = list(dict.fromkeys(_index_options(solution, inputs, working_directory, named)))
+    lines = list(dict.fromkeys(_index_options(solution, inputs, named)))
     return "\n".join([*lines, "\n"]) if lines else ""
 
 
-def _index_options(
-    solution: Solution, inputs: Inputs, working_directory: Path, named: Sequence[str]
-) -> Iterator[str]:
+def _index_options(solution: Solution, inputs: Inputs, named: Sequence[str]) -> Iterator[str]:
     def written(url: str) -> str:
         return without_password(inputs.written.get(url, url))
 
@@ -169,6 +160,6 @@ def _index_options(
                 yield f"--extra-index-url {without_password(pin.written)}"
     for each in inputs.find_links:
         is_known = each in inputs.written or "://" in each
-        location = written(each) if is_known else relative_path(Path(each), working_directory)
+        location = written(each) if is_known else relative_path(Path(each), Path.cwd())
         yield f"--find-links {shlex.quote(location) if ' ' in location else location}"
     yield from (f"--trusted-host {written(host)}" for host in inputs.trusted_hosts)

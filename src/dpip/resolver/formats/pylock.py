@@ -25,12 +25,13 @@ CREATED_BY = "dpip"
 
 def render(solution: Solution, *, requires_python: str = "") -> str:
     """Return a `portable` solution, whose files all have a SHA-256, as the text of pylock.toml."""
-    lines = ['lock-version = "1.0"']
-    if solution.environments:
-        lines.append(f"environments = {_value(list(solution.environments))}")
-    if requires_python:
-        lines.append(f"requires-python = {_value(requires_python)}")
-    lines.append(f"created-by = {_value(CREATED_BY)}")
+    header = {
+        "lock-version": "1.0",
+        "environments": list(solution.environments),
+        "requires-python": requires_python,
+        "created-by": CREATED_BY,
+    }
+    lines = _lines(header)
     if not solution.pins:
         lines.append("packages = []")
     for pin in solution.pins:
@@ -39,45 +40,33 @@ def render(solution: Solution, *, requires_python: str = "") -> str:
 
 
 def _package(pin: Pin) -> Iterator[str]:
-    yield f"name = {_value(pin.name)}"
-    if not pin.url or pin.file.sha256:
-        yield f"version = {_value(pin.version)}"
-    if pin.marker:
-        yield f"marker = {_value(pin.marker)}"
-    if pin.record.requires_python:
-        yield f"requires-python = {_value(pin.record.requires_python)}"
+    version = pin.version if pin.has_file else None
+    limits = {"marker": pin.marker, "requires-python": pin.record.requires_python}
+    yield from _lines({"name": pin.name, "version": version, **limits})
     if pin.url:
-        yield from _direct(pin)
+        yield from _lines(_direct(pin))
         return
-    if pin.file.index:
-        yield f"index = {_value(pin.file.index.rstrip('/') + '/')}"
     files = sorted(pin.files, key=lambda file: file.filename)
-    sdist = next((file for file in files if file.kind == "sdist"), None)
-    if sdist is not None:
-        yield f"sdist = {_inline(_file(sdist))}"
-    wheels = [file for file in files if file.kind == "wheel"]
-    if wheels:
+    sdist = next((_file(file) for file in files if file.kind == "sdist"), None)
+    yield from _lines(
+        {"index": pin.file.index and f"{pin.file.index.rstrip('/')}/", "sdist": sdist}
+    )
+    if wheels := [file for file in files if file.kind == "wheel"]:
         yield "wheels = ["
-        yield from (f"    {_inline(_file(file))}," for file in wheels)
+        yield from (f"    {_value(_file(file))}," for file in wheels)
         yield "]"
 
 
-def _direct(pin: Pin) -> Iterator[str]:
+def _direct(pin: Pin) -> dict[str, object]:
     location = pin.file.url.partition("#")[0]
-    found = fragment(pin.url).get("subdirectory")
-    subdirectory = {"subdirectory": found} if found else {}
+    inside = {"subdirectory": fragment(pin.url).get("subdirectory")}
     if pin.url.startswith("git+"):
         vcs = {"type": "git", "url": split_revision(location)[0]}
-        if revision := requested_revision(pin):
-            vcs["requested-revision"] = revision
-        yield f"vcs = {_inline(vcs | {'commit-id': pin.file.filename} | subdirectory)}"
-    elif pin.file.sha256 is None:
-        more = {"editable": True} if pin.editable else {}
-        yield f"directory = {_inline({**_location(location), **more, **subdirectory})}"
-    else:
-        archive = _location(location) | _size(pin.file)
-        archive["hashes"] = {"sha256": pin.file.sha256}
-        yield f"archive = {_inline(archive | subdirectory)}"
+        commit = {"requested-revision": requested_revision(pin), "commit-id": pin.file.filename}
+        return {"vcs": vcs | commit | inside}
+    if pin.file.sha256 is None:
+        return {"directory": _location(location) | {"editable": pin.editable or None} | inside}
+    return {"archive": _location(location) | _contents(pin.file) | inside}
 
 
 def _location(location: str) -> dict[str, object]:
@@ -87,26 +76,24 @@ def _location(location: str) -> dict[str, object]:
 
 
 def _file(file: CandidateFile) -> dict[str, object]:
-    fields: dict[str, object] = {"name": file.filename}
-    if file.upload_time is not None:
-        fields["upload-time"] = datetime.fromtimestamp(file.upload_time, UTC)
-    fields |= _location(file.url) | _size(file)
-    fields["hashes"] = {"sha256": file.sha256}
-    return fields
+    uploaded = None if file.upload_time is None else datetime.fromtimestamp(file.upload_time, UTC)
+    return {"name": file.filename, "upload-time": uploaded} | _location(file.url) | _contents(file)
 
 
-def _size(file: CandidateFile) -> dict[str, object]:
-    return {} if file.size is None else {"size": file.size}
+def _contents(file: CandidateFile) -> dict[str, object]:
+    return {"size": file.size, "hashes": {"sha256": file.sha256}}
 
 
-def _inline(fields: Mapping[str, object]) -> str:
-    return "{ " + ", ".join(f"{key} = {_value(value)}" for key, value in fields.items()) + " }"
+def _lines(fields: Mapping[str, object]) -> list[str]:
+    """Return `key = value` for each field that is not empty."""
+    given = {key: value for key, value in fields.items() if value not in (None, "", [])}
+    return [f"{key} = {_value(value)}" for key, value in given.items()]
 
 
 def _value(value: object) -> str:
     """Return a value as TOML. Strings, numbers, booleans and their lists are as in JSON."""
     if isinstance(value, dict):
-        return _inline(value)
+        return "{ " + ", ".join(_lines(value)) + " }"
     if isinstance(value, datetime):
         return value.isoformat().replace("+00:00", "Z")
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
