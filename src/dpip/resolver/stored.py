@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.find_links import is_file_of
-from dpip.resolver.metadata import records
 from dpip.resolver.metadata.direct_url import archive_at
 from dpip.resolver.metadata.local_archives import wheel_metadata
+from dpip.resolver.metadata.records import from_text as dependencies_in
 from dpip.resolver.metadata.sdist import released_metadata, static_metadata
 from dpip.resolver.names import version
 from dpip.resolver.search.candidates import Candidates
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import (
         CandidateFile,
-        Dependencies,
         FactRequest,
         Facts,
     )
@@ -127,8 +126,3 @@ def metadata_without_build(path: Path, file: CandidateFile) -> bytes:
     if file.kind == "wheel":
         return wheel_metadata(path, file.filename)
     return released_metadata(path, file.filename)
-
-
-def dependencies_in(metadata: bytes, file: CandidateFile) -> Dependencies:
-    """Return the dependencies in the METADATA of a file. Raises BadMetadata."""
-    return records.from_text(metadata, file.filename)

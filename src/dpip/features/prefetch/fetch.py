@@ -97,7 +97,7 @@ def prefetch(
             record for file in files.values() if (record := stored.for_file(file).record(file))
         ]
         # An archive at a URL may have been downloaded by the planner, for its dependencies.
-        arrived = stored.indexes.urls.stored_since(files.values(), began)
+        arrived = stored.urls.stored_since(files.values(), began)
         result.files = list({file.url: file for file in (*arrived, *result.files)}.values())
         # `uv add` and `poetry add` resolve for all environments.
         client.store_metadata({file for task in tasks for file in planner.other_wheels(task.needs)})

@@ -33,6 +33,7 @@ from dpip.features.prefetch.node_client import in_one_line
 from dpip.features.prefetch.stored_packages import (
     OWN,
     IndexOrder,
+    OfferedPackages,
     StoredPackages,
 )
 from dpip.resolver import ResolveRequest, Solution
@@ -128,7 +129,7 @@ class Planner:
         if self._node is not None and url not in self._asked_for_links:
             self._asked_for_links.add(url)
             self._node.store_link_page(url)
-        if self._stored.indexes.urls.links_on(url) is None:
+        if self._stored.urls.links_on(url) is None:
             return f"--find-links {without_credentials(url)} is not stored"
         return ""
 
@@ -167,7 +168,7 @@ class Planner:
         relayed = [url for url in named if url in stored.relayed]
         if last == OWN:
             # It stands for upstream, which must not be asked before the other indexes as well.
-            last = next(filter(stored.indexes.is_upstream, relayed), OWN)
+            last = next((url for url in relayed if url in stored.upstream), OWN)
         first = dict.fromkeys(url for url in relayed if url != last)
         has_other_sources = needs.is_for_pip and last != OWN
         links = tuple(needs.link_pages)
@@ -187,14 +188,16 @@ class Planner:
         # pip gets some names from another source whichever index it asks, so the index need not
         # have answered for them.
         if indexes.has_other_sources:
-            names = list(filterfalse(self._stored.indexes.own.has_other_source, names))
+            names = list(filterfalse(self._stored.own.has_other_source, names))
         *extra, last = indexes.urls
         # The tools differ in the order of the extra indexes, so any of them may be the first.
         for index in extra:
             yield from self._ask(index, names)
         # The last one is often public, and need not learn the names that another index has.
         for index in extra:
-            names = [name for name in names if not self._stored.has_page(index, name)]
+            names = [
+                name for name in names if not self._stored.answering(index, name).has_page(name)
+            ]
         yield from self._ask(last, names)
 
     def _ask(self, index: str, names: Sequence[str]) -> Iterator[str]:
@@ -233,7 +236,7 @@ class Planner:
             elif self._node is not None:
                 page = self._node.page(package.name, indexes[package].urls)
             else:
-                index = self._stored.only(indexes[package]).for_project(package.name)
+                index = OfferedPackages(self._stored, indexes[package]).for_project(package.name)
                 page = index.listed(package.name)
             yield package, page.detail if isinstance(page, UnavailableFact) else page
 
@@ -241,7 +244,7 @@ class Planner:
         """Return the files of a package, if its lock file has it from a page of --find-links."""
         for url in needs.link_pages:
             if index_root(url) == index_root(package.index):
-                return linked_project(package.name, self._stored.indexes.urls.links_on(url) or ())
+                return linked_project(package.name, self._stored.urls.links_on(url) or ())
         return None
 
     def _build(
@@ -330,8 +333,7 @@ class Planner:
         if key not in self._solved:
             try:
                 if self._node is None:
-                    stored = self._stored.only(indexes)
-                    found = solve_stored(request, stored)
+                    found = solve_stored(request, OfferedPackages(self._stored, indexes))
                 else:
                     found = self._solve_through(self._node, request, indexes)
                 # The last line of an explanation is its conclusion.

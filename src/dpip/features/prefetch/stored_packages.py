@@ -1,7 +1,7 @@
 """The packages that a home has, read as an index: what `planner.py` plans with.
 
 Each extra index has pages of its own. An index is named by its URL, and the node's own index by
-`OWN`. One URL may have pages in several places, see `StoredIndexes`. Archives by URL and from pages
+`OWN`. One URL may have pages in several places, see `StoredPackages`. Archives by URL and from pages
 of --find-links belong to no index: `StoredUrls` has them.
 """
 
@@ -11,7 +11,7 @@ import json
 import os
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urljoin, urlsplit
 
@@ -103,9 +103,6 @@ class IndexOrder(NamedTuple):
     """Whether no index is asked after all, as with --no-index."""
 
 
-_ONLY_OWN = IndexOrder((OWN,))
-
-
 class StoredIndex:
     """What a home has of one index. With a `guard`, what its rules withhold does not count.
 
@@ -127,7 +124,8 @@ class StoredIndex:
         self._archives = archives
         catalog.check_against(archives.has)
         self._page = lru_cache(MAX_PAGES)(self._read_page)
-        self._projects: dict[str, ProjectPage | UnavailableFact] = {}
+        self.project = cache(self._read_project)
+        """Returns a project with the files that are stored."""
 
     def has(self, file: CandidateFile) -> bool:
         """Return whether a file is stored."""
@@ -185,23 +183,19 @@ class StoredIndex:
         page = self._page(name)
         return page.project() if page else _not_stored(name)
 
-    def project(self, name: str) -> ProjectPage | UnavailableFact:
-        """Return a project with the files that are stored."""
-        if name not in self._projects:
-            page = self._page(name)
-            rows = {_key(row.url): row for row in page.rows()} if page else {}
-            stored = self._catalog.stored_keys(rows)
-            notices = self._guard.decisions(name) if self._guard and page else []
-            withheld = {x.filename: x.message for x in notices if x.kind is not NoticeKind.ALLOWED}
-            present = [rows[key] for key in rows if key in stored]
-            offered = [row for row in present if row.filename not in withheld]
-            if page and offered:
-                self._projects[name] = page.project_with(offered)
-            elif present:
-                self._projects[name] = UnavailableFact("offline", withheld[present[-1].filename])
-            else:
-                self._projects[name] = _not_stored(name)
-        return self._projects[name]
+    def _read_project(self, name: str) -> ProjectPage | UnavailableFact:
+        if (page := self._page(name)) is None:
+            return _not_stored(name)
+        rows = {_key(row.url): row for row in page.rows()}
+        stored = self._catalog.stored_keys(rows)
+        notices = self._guard.decisions(name) if self._guard else []
+        withheld = {x.filename: x.message for x in notices if x.kind is not NoticeKind.ALLOWED}
+        present = [rows[key] for key in rows if key in stored]
+        if offered := [row for row in present if row.filename not in withheld]:
+            return page.project_with(offered)
+        if present:
+            return UnavailableFact("offline", withheld[present[-1].filename])
+        return _not_stored(name)
 
     def _read_page(self, name: str) -> StoredProjectPage | None:
         stored = self._catalog.page(name)
@@ -209,14 +203,12 @@ class StoredIndex:
             page = json.loads(stored.json) if stored else {"name": name, "files": []}
             page["files"] += json.loads(uploads.json)["files"]
             return StoredProjectPage(json.dumps(page).encode(), name, OWN, self._index)
-        if stored is None:
-            return None
-        return StoredProjectPage(stored.json, name, OWN, self._index)
+        return StoredProjectPage(stored.json, name, OWN, self._index) if stored else None
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
         try:
-            return dependencies_in(self._metadata(file), file)
+            return dependencies_in(self._metadata(file), file.filename)
         except DpipError as error:
             return UnavailableFact("broken", error.message)
 
@@ -264,7 +256,7 @@ class StoredUrls(StoredIndex):
         if url not in self._links:
             found = (
                 stored_links(self._catalog, as_requested(url), is_verified=is_verified)
-                for is_verified in {True, self._needs_certificate(url)}
+                for is_verified in {True, self.needs_certificate(url)}
             )
             index = next(filter(None, found), None)
             if index is None or (page := index.project(LINKS)) is None:
@@ -319,7 +311,7 @@ class StoredUrls(StoredIndex):
         return file.sha256 or self._last_hash(file.url)
 
     def _last_hash(self, url: str) -> str:
-        last = last_content(self._catalog, url, is_verified=self._needs_certificate(url))
+        last = last_content(self._catalog, url, is_verified=self.needs_certificate(url))
         return last.sha256 if last else self._hash_on_public_page(url)
 
     def _hash_on_public_page(self, url: str) -> str:
@@ -331,7 +323,8 @@ class StoredUrls(StoredIndex):
                 return file.sha256 or ""
         return ""
 
-    def _needs_certificate(self, url: str) -> bool:
+    def needs_certificate(self, url: str) -> bool:
+        """Return False for HTTPS on a trusted host, whose answers the node keeps apart."""
         return not (url.startswith("https:") and self._connection.is_trusted(url))
 
     @cached_property
@@ -339,55 +332,49 @@ class StoredUrls(StoredIndex):
         return connection_settings()
 
 
-class StoredIndexes:
+class StoredPackages:
     """Opens what a home has of indexes, and finds the page that the relay has for a URL.
 
-    `upstream` are the URLs whose pages may be in the node's own index. With `guards`, what their
-    rules withhold does not count.
+    The node's own index answers for all URLs that are not `relayed`. `upstream` are the URLs whose
+    pages may be in that index. With `guards`, what their rules withhold does not count.
     """
 
     def __init__(
         self,
         catalog: Catalog,
         archives: Archives,
-        upstream: Collection[str | None],
         routes: Routes,
+        relayed: Collection[str],
+        upstream: Collection[str | None],
+        *,
         guards: Guards | None = None,
     ) -> None:
         self._catalog = catalog
         self._archives = archives
-        self._upstream = upstream
         self._guards = guards
-        self.own = StoredIndex(
-            OWN, catalog, archives, guards.main if guards else None, routes.extends
-        )
-        self.urls = StoredUrls(catalog, archives, guards.of(OWNER_URLS) if guards else None)
+        self.routes = routes
+        self.relayed = relayed
+        self.upstream = upstream
+        self.own = StoredIndex(OWN, catalog, archives, guards and guards.main, routes.extends)
+        self.urls = StoredUrls(catalog, archives, guards and guards.of(OWNER_URLS))
         self._open = {OWN: self.own}
 
-    def get(self, key: str) -> StoredIndex:
+    def _get(self, key: str) -> StoredIndex:
         """Return the pages under one key of the catalog, or those of OWN."""
         if key not in self._open:
             guard = self._guards.of(key) if self._guards else None
             self._open[key] = StoredIndex(key, self._catalog.for_index(key), self._archives, guard)
         return self._open[key]
 
-    def places(self, url: str) -> list[StoredIndex]:
+    def _places(self, url: str) -> list[StoredIndex]:
         """Return where the relay may have stored the pages of a URL."""
         if url == OWN:
             return [self.own]
-        found = [self.get(url)]
-        if url.startswith("https:") and self._connection.is_trusted(url):
-            found.append(self.get(url + UNVERIFIED))
+        found = [self._get(url)]
+        if not self.urls.needs_certificate(url):
+            found.append(self._get(url + UNVERIFIED))
         # Pages of upstream are there if they came with the node's own login.
-        return [*found, self.own] if self.is_upstream(url) else found
-
-    def is_upstream(self, url: str) -> bool:
-        """Return whether the node's own index may have the pages of a URL."""
-        return url in self._upstream
-
-    @cached_property
-    def _connection(self) -> ConnectionSettings:
-        return connection_settings()
+        return [*found, self.own] if url in self.upstream else found
 
     def answering(self, url: str, name: str) -> StoredIndex:
         """Return the place with the answer of an index about a project, after a redirect."""
@@ -402,7 +389,7 @@ class StoredIndexes:
 
     def _newest(self, url: str, name: str) -> StoredIndex:
         """As the relay does in an outage, prefer a page to a refusal, and then the newest."""
-        places = self.places(url)
+        places = self._places(url)
         if self.own in places and self.own.has_other_source(name):
             return self.own
         records = [(record, each) for each in places if (record := each.page_record(name))]
@@ -412,24 +399,6 @@ class StoredIndexes:
             return places[0]
         return max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))[1]
 
-
-@dataclass(frozen=True, slots=True)
-class StoredPackages:
-    """The packages in a home, as an offline node offers them: `Facts` for the solver.
-
-    A project comes from its source, or else from the first index in `order` that has it. The node's
-    own index answers for all URLs that are not `relayed`.
-    """
-
-    indexes: StoredIndexes
-    relayed: frozenset[str]
-    routes: Routes
-    order: IndexOrder = _ONLY_OWN
-
-    def only(self, order: IndexOrder) -> StoredPackages:
-        """Return the packages of some indexes."""
-        return StoredPackages(self.indexes, self.relayed, self.routes, order)
-
     def index_at(self, url: str) -> str:
         """Return the index that answers for a URL: that URL without its login, or OWN."""
         root = index_root(url)
@@ -437,30 +406,19 @@ class StoredPackages:
 
     def has_answer(self, index: str, name: str) -> bool:
         """Return whether an index's page of a project is stored, or that it has none."""
-        return self.indexes.answering(index, name).page_record(name) is not None
-
-    def has_page(self, index: str, name: str) -> bool:
-        """Return whether an index's page of a project is stored."""
-        return self.indexes.answering(index, name).has_page(name)
+        return self.answering(index, name).page_record(name) is not None
 
     def for_file(self, file: CandidateFile) -> StoredIndex:
         """Return the place whose page lists a file."""
-        if self.indexes.urls.is_place_of(file):
-            return self.indexes.urls
+        if self.urls.is_place_of(file):
+            return self.urls
         if file.url.startswith(_STORED_FILES):
-            return self.indexes.get(file.index)
-        name, own = project_from_filename(file.filename) or "", self.indexes.own
+            return self._get(file.index)
+        name, own = project_from_filename(file.filename) or "", self.own
         if own.has_other_source(name) and own.record(file):
             # The node has answered in the place of the index that was asked.
             return own
-        return self.indexes.answering(self.index_at(file.index), name)
-
-    def for_project(self, name: str) -> StoredIndex:
-        """Return the first index that has a project, else the last one."""
-        if self.order.has_other_sources and self.indexes.own.has_other_source(name):
-            return self.indexes.own
-        *first, last = (self.indexes.answering(index, name) for index in self.order.urls)
-        return next((index for index in first if index.has_page(name)), last)
+        return self.answering(self.index_at(file.index), name)
 
     def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
         """Return the files that are not stored."""
@@ -468,17 +426,35 @@ class StoredPackages:
 
     def why_not_named(self, filename: str) -> str:
         """Return why an offline node would serve no file of this name; "" if it would."""
-        places = (place for url in (OWN, *self.relayed) for place in self.indexes.places(url))
+        places = (place for url in (OWN, *self.relayed) for place in self._places(url))
         reasons = [why for place in places for why in place.why_not_named(filename)]
-        reasons += self.indexes.urls.why_not_named(filename)
+        reasons += self.urls.why_not_named(filename)
         return min(reasons, default=f"{filename} is not stored")
+
+
+@dataclass(frozen=True, slots=True)
+class OfferedPackages:
+    """The packages in a home, as an offline node offers them: `Facts` for the solver.
+
+    A project comes from its source, or else from the first index in `order` that has it.
+    """
+
+    stored: StoredPackages
+    order: IndexOrder
+
+    def for_project(self, name: str) -> StoredIndex:
+        """Return the first index that has a project, else the last one."""
+        if self.order.has_other_sources and self.stored.own.has_other_source(name):
+            return self.stored.own
+        *first, last = (self.stored.answering(index, name) for index in self.order.urls)
+        return next((index for index in first if index.has_page(name)), last)
 
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
         name, source = split_page_key(key)
         if source:
-            return self.indexes.answering(self.index_at(source), name).project(name)
-        urls, has_index = self.indexes.urls, not self.order.has_only_links
+            return self.stored.answering(self.stored.index_at(source), name).project(name)
+        urls, has_index = self.stored.urls, not self.order.has_only_links
         listed = self.for_project(name).project(name) if has_index else _not_stored(name)
         linked = (file for url in self.order.link_pages for file in urls.links_on(url) or ())
         stored = urls.stored_among(file for file in linked if is_file_of(file.filename, name))
@@ -487,24 +463,22 @@ class StoredPackages:
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
-        return self.for_file(file).dependencies(file)
+        return self.stored.for_file(file).dependencies(file)
 
     def direct(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL, if it is an archive and stored."""
         if not index_root(url):
             return UnavailableFact("offline", not_fetched(url))
-        return self.indexes.urls.direct(url)
+        return self.stored.urls.direct(url)
 
 
 @contextmanager
 def stored_packages(
-    home: Path, relayed: Iterable[str], upstream: str | None
+    home: Path, relayed: Collection[str], upstream: str | None
 ) -> Iterator[StoredPackages]:
     """Open what a running node stores. Raises HomeNotWritable and StoreDamaged."""
     with opened(home) as archives, Databases(home) as databases:
-        routes = databases.routes()
-        indexes = StoredIndexes(databases.catalog, archives, {upstream}, routes)
-        yield StoredPackages(indexes, frozenset(relayed), routes)
+        yield StoredPackages(databases.catalog, archives, databases.routes(), relayed, {upstream})
 
 
 @contextmanager
@@ -528,8 +502,7 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
             tasks, lambda url: url in known or not (url in upstream or is_node(url))
         )
         guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
-        indexes = StoredIndexes(catalog, archives, upstream, routes, guards)
-        yield StoredPackages(indexes, frozenset(extra), routes)
+        yield StoredPackages(catalog, archives, routes, extra, upstream, guards=guards)
 
 
 def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
@@ -566,6 +539,5 @@ def extra_indexes_of(tasks: Sequence[InstallTask], is_extra: Callable[[str], boo
     urls = {url for task in tasks for url in (*task.needs.indexes, *task.needs.source_indexes)}
     urls |= {url for task in tasks for url in (*task.needs.build_indexes, task.needs.default_index)}
     urls |= {each.index for task in tasks for each in (*task.needs.locked, *task.needs.others)}
-    return sorted({root for url in urls if (root := index_root(url)) and is_extra(root)})[
-        :MAX_INDEXES
-    ]
+    roots = {root for url in urls if (root := index_root(url)) and is_extra(root)}
+    return sorted(roots)[:MAX_INDEXES]
