@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,7 +15,7 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_home, add_json, add_targets
-from dpip.cli.output import Progress, print_result
+from dpip.cli.output import print_result
 from dpip.cli.text import printable
 from dpip.client import control
 from dpip.features.prefetch import projects, readiness
@@ -82,7 +81,8 @@ def run(args: argparse.Namespace) -> int:
             " for this machine only; for all machines, run this there\n"
         )
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
-    answers = _answers(tasks, fetched, _build(tasks, loaded, args), loaded)
+    trials = _build(tasks, loaded, quiet=args.quiet) if args.build else []
+    answers = _answers(tasks, fetched, trials, loaded)
     by_file: dict[Path, Answers] = {}
     by_folder: dict[Path, Answers] = {}
     for task, answer in zip(tasks, answers, strict=True):
@@ -109,13 +109,13 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _answers(
-    tasks: list[InstallTask], fetched: PrefetchResult, trials: dict[int, Trial], loaded: Settings
+    tasks: list[InstallTask], fetched: PrefetchResult, trials: list[Trial], loaded: Settings
 ) -> list[OfflineAnswer]:
     answers = readiness.check(tasks, loaded)
     for answer, plan in zip(answers, fetched.plans, strict=False):
         # The reason why a file could not be fetched says more than its absence.
         answer.missing = answer.missing and (plan.problems or answer.missing)
-    for number, trial in trials.items():
+    for number, trial in enumerate(trials):
         answers[number] = readiness.after_trial(answers[number], trial)
     return answers
 
@@ -153,21 +153,17 @@ def _lines(answers: Answers) -> Iterator[str]:
             yield start
 
 
-def _build(
-    tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace
-) -> dict[int, Trial]:
-    """With --build, try to install each project; return the results by the number of the task."""
-    if not args.build:
-        return {}
+def _build(tasks: list[InstallTask], loaded: Settings, *, quiet: bool) -> list[Trial]:
+    """Try to install each project, for --build."""
     # The tools run in other folders.
     os.environ["DPIP_HOME"] = str(loaded.home.absolute())
-    machine, trials = Pythons(os.environ), {}
-    for number, task in enumerate(tasks):
-        if not args.quiet:
+    machine, trials = Pythons(os.environ), []
+    for task in tasks:
+        if not quiet:
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
-        trials[number] = try_install(task, machine.program(task.python))
-        readiness.remember(task, trials[number], loaded.home)
+        trials.append(try_install(task, machine.program(task.python)))
+        readiness.remember(task, trials[-1], loaded.home)
     return trials
 
 
@@ -185,9 +181,6 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
             hint="run `dpip node stop`, or use --check",
         )
     keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
-    reading = Progress("resolving", quiet=args.quiet)
-    loading = Progress("downloading", unit="B", quiet=args.quiet)
-    with closing(reading), closing(loading):
-        fetched = prefetch(tasks, loaded, reading.show, loading.show, keep=keep)
+    fetched = prefetch(tasks, loaded, quiet=args.quiet, keep=keep)
     keep(fetched.plans, is_final=True)
     return fetched

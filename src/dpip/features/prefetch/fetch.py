@@ -27,7 +27,6 @@ from dpip.resolver.search.facts import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from dpip.features.prefetch.node_client import ShowDownloads, ShowProgress
     from dpip.features.prefetch.planner import Plan
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
@@ -49,15 +48,14 @@ class PrefetchResult:
 def prefetch(
     tasks: Sequence[InstallTask],
     settings: Settings,
-    reading: ShowProgress,
-    loading: ShowDownloads,
     *,
+    quiet: bool,
     keep: Callable[[Sequence[Plan]], None] = lambda _: None,
 ) -> PrefetchResult:
     """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
 
     Without `cache_extra_indexes`, everything is looked up on upstream. `keep` gets the plan of each
-    task before its files are downloaded. For `reading` and `loading`, see `PrefetchClient`.
+    task before its files are downloaded. `quiet` hides the progress.
     """
     node = HomeNode(settings, ensure_current(settings))
     upstream, known = index_root(node.upstream_url), node.answers_for()
@@ -73,7 +71,7 @@ def prefetch(
     result, failed = PrefetchResult(), dict[CandidateFile, str]()
     with (
         own_proxy(node, connection_settings(), relayed) as proxy,
-        closing(PrefetchClient(node, proxy, logins, reading, loading)) as client,
+        closing(PrefetchClient(node, proxy, logins, quiet=quiet)) as client,
         stored_packages(settings.home, relayed, upstream) as stored,
     ):
         planner, began = Planner(stored, client), time.time()

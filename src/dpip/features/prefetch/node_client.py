@@ -11,13 +11,14 @@ import time
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from dpip.base.cache_directory import default_directory
 from dpip.base.errors import DpipError
 from dpip.base.http.transport import Request, get
 from dpip.base.threads import in_parallel
+from dpip.cli.output import Progress
 from dpip.client.failure import withheld_reason
 from dpip.features.prefetch.stored_packages import (
     OWN,
@@ -32,13 +33,10 @@ from dpip.resolver.search.facts import (
 from dpip.settings import MAX_PAGE_SIZE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from dpip.base.http.transport import Response
     from dpip.client.own_proxy import HomeNode, OwnProxy
-
-    ShowProgress = Callable[[int, int], Any]
-    ShowDownloads = Callable[[int, int, str], Any]
 
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
@@ -50,29 +48,25 @@ ATTEMPTS = 3
 class PrefetchClient:
     """Requests through the home's node. Indexes are named as in `stored_packages.py`.
 
-    `logins` are user names and passwords by index. `reading` and `loading` show progress: they get
-    the total and the finished part, of requests and of bytes.
+    `logins` are user names and passwords by index. Unless it is `quiet`, it shows its progress.
     """
 
     def __init__(
-        self,
-        node: HomeNode,
-        proxy: OwnProxy,
-        logins: Mapping[str, tuple[str, str]],
-        reading: ShowProgress,
-        loading: ShowDownloads,
+        self, node: HomeNode, proxy: OwnProxy, logins: Mapping[str, tuple[str, str]], *, quiet: bool
     ) -> None:
         self._node = node
-        self._proxy = proxy
+        self.proxy = proxy
         self._logins = logins
-        self._reading = reading
-        self._loading = loading
+        self._reading = Progress("resolving", quiet=quiet)
+        self._loading = Progress("downloading", unit="B", quiet=quiet)
         self._resolvers: dict[tuple[tuple[str, ...], ...], Resolver] = {}
 
     def close(self) -> None:
-        """Close all connections."""
+        """Close all connections, and remove the progress line."""
         for resolver in self._resolvers.values():
             resolver.close()
+        self._loading.close()
+        self._reading.close()
 
     def url_of(self, index: str) -> str:
         """Return the URL at which an index is asked."""
@@ -99,29 +93,21 @@ class PrefetchClient:
                 logins=tuple(map(self._with_login, sources)),
                 # Every page must be requested, so that the node stores it.
                 refresh=True,
-                connection=self._proxy.connection,
+                connection=self.proxy.connection,
                 may_build=False,
             )
             # A cache of its own would hide from the node which pages are needed.
-            self._resolvers[indexes, sources, links] = Resolver(
-                config, ResolveCache(None), Path(default_directory()), time.time(), self._reading
-            )
+            cache, folder = ResolveCache(None), Path(default_directory())
+            resolver = Resolver(config, cache, folder, time.time(), self._reading.show)
+            self._resolvers[indexes, sources, links] = resolver
         return self._resolvers[indexes, sources, links]
-
-    def add_direct_url(self, url: str, sha256: str = "") -> None:
-        """Let the node keep the archive at a URL once it is requested."""
-        self._proxy.add_direct_url(url, sha256)
 
     def store_link_page(self, url: str) -> None:
         """Let the node store a page of --find-links, if it can."""
-        self._proxy.add_link_pages([url])
+        self.proxy.add_link_pages([url])
         with suppress(DpipError):
             get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
-        self.wait_for_pages()
-
-    def wait_for_pages(self) -> None:
-        """Wait until the catalog has the pages that were read."""
-        self._proxy.wait_for_pages()
+        self.proxy.wait_for_pages()
 
     def page(self, name: str, indexes: tuple[str, ...]) -> ProjectPage | UnavailableFact:
         """Return a project from the first index that has it."""
@@ -137,13 +123,13 @@ class PrefetchClient:
         """Return why the node withholds files of a project that a text names; may be empty."""
         with suppress(DpipError):
             # The node answers from the stored pages.
-            self.wait_for_pages()
+            self.proxy.wait_for_pages()
             return withheld_reason(self._node.settings.home, text)
         return ""
 
     def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
         """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
-        self._proxy.add_file_hosts(wheels)
+        self.proxy.add_file_hosts(wheels)
         readers = {file: self.resolver((file.index or OWN,)).readers.metadata for file in wheels}
 
         def read(file: CandidateFile) -> None:
@@ -156,7 +142,7 @@ class PrefetchClient:
     def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
         """Let the node download files; return the errors."""
         total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
-        self._proxy.add_file_hosts(files)
+        self.proxy.add_file_hosts(files)
         transports = {file: self.resolver((file.index or OWN,)).transport for file in files}
 
         def fetch(file: CandidateFile) -> str:
@@ -172,11 +158,10 @@ class PrefetchClient:
                         # The bytes are only counted: it is the node that stores the file.
                         for chunk in response.chunks():
                             done[file] += len(chunk)
-                            self._loading(total, sum(done.values()), file.filename)
+                            self._loading.show(total, sum(done.values()), file.filename)
+                        return ""
                 except DpipError as broken:
                     error = broken.message
-                else:
-                    return ""
             return error
 
         errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)

@@ -81,21 +81,17 @@ class Planner:
     def plan(self, task: InstallTask) -> Plan:
         """Return the files for a project, with those of builds if source archives are stored."""
         needs, plan = task.needs, Plan(problems=[*task.needs.problems], doubts=[*task.needs.doubts])
-        settings = needs.uv_settings
+        settings, target = needs.uv_settings, task.target
         formats = FormatControl(frozenset(settings.no_binary), frozenset(settings.only_binary))
         plan.doubts += filter(None, map(self._read_links, needs.link_pages))
         for package in (each for each in needs.locked if each.is_archive):
             plan.files.add(self._archive_of(package))
         for package, page in self._pages([x for x in needs.locked if not x.is_archive], needs):
-            found = page if isinstance(page, str) else _choose(package, page, task.target, formats)
-            if isinstance(found, str):
-                # The node's page lacks what rules withhold, so the index may well have the file.
-                has_page = not isinstance(page, str)
-                if has_page and self._node and (why := self._node.why_withheld(package.name)):
-                    found = f"no such file is offered for Python {task.target.python}; {why}"
-                plan.problems.append(f"{package.name} {package.version}".strip() + f": {found}")
+            if not isinstance(page, str) and (file := locked_file(package, page, target, formats)):
+                plan.files.add(file)
             else:
-                plan.files.add(found)
+                why = page if isinstance(page, str) else self._why_no_file(package, target)
+                plan.problems.append(f"{package.name} {package.version}".strip() + f": {why}")
         waiting = list(needs.requests)
         built, locked = set[CandidateFile](), set(plan.files)
         indexes = self._indexes(needs, solved=True)
@@ -124,6 +120,14 @@ class Planner:
                 for file in by_filename(sources)
             ]
 
+    def _why_no_file(self, package: LockedPackage, target: Target) -> str:
+        """Return why the page of a locked package has no file that an installer would choose."""
+        # The node's page lacks what rules withhold, so the index may well have the file.
+        if self._node and (why := self._node.why_withheld(package.name)):
+            return f"no such file is offered for Python {target.python}; {why}"
+        where = f"; the lock file names {index}" if (index := index_root(package.index)) else ""
+        return f"the index has no such file for Python {target.python}{where}"
+
     def _read_links(self, url: str) -> str:
         """Read a page of --find-links; return a doubt if it is not stored."""
         if self._node is not None and url not in self._asked_for_links:
@@ -139,7 +143,7 @@ class Planner:
         if len(package.hashes) == 1 and not file.sha256:
             file = replace(file, sha256=package.hashes[0].removeprefix("sha256:"))
         if self._node is not None:
-            self._node.add_direct_url(file.url, file.sha256 or "")
+            self._node.proxy.add_direct_url(file.url, file.sha256 or "")
         return file
 
     def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
@@ -184,7 +188,7 @@ class Planner:
         # For a routed name, the node answers without asking the tool's indexes.
         names = [name for name in names if self._stored.routes.source_of(name) == DEFAULT_SOURCE]
         if self._node is not None:
-            self._node.wait_for_pages()
+            self._node.proxy.wait_for_pages()
         # pip gets some names from another source whichever index it asks, so the index need not
         # have answered for them.
         if indexes.has_other_sources:
@@ -210,7 +214,7 @@ class Planner:
             self._node.resolver((index,)).facts.prefetch(names)
             for name in names:
                 self._node.page(name, (index,))
-            self._node.wait_for_pages()
+            self._node.proxy.wait_for_pages()
         if lacking := ", ".join(lacks_answer(names)):
             shown = "the index" if index == OWN else index
             yield f"the answer of {shown} about {lacking} is not stored"
@@ -262,36 +266,22 @@ class Planner:
     def _add_solution(
         self, alternatives: Sequence[ResolveRequest], indexes: IndexOrder, plan: Plan
     ) -> list[Pin]:
-        """Add the files for requirements: for all together, else for each part.
-
-        A part without a solution is solved line by line, so that the other lines are fetched.
-        """
+        """Add the files for requirements: for all together, else for each part."""
         whole, *parts = alternatives
-        found = [(whole, self._solve(whole, indexes))]
-        if isinstance(found[0][1], str) and parts:
-            # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
-            found = [(request, self._solve(request, indexes)) for request in parts]
-        solutions: list[Solution | str] = []
-        for request, solution in found:
-            if not isinstance(solution, str):
-                solutions.append(solution)
-                continue
-            lines = self._by_line(request, indexes)
-            solutions += lines
-            # A line that fails alone has a reason that names what is missing. If none does, the
-            # lines contradict each other, and only the reason of the whole says so.
-            if not any(isinstance(each, str) for each in lines):
-                solutions.append(solution)
+        # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
+        requests = parts if parts and isinstance(self._solve(whole, indexes), str) else [whole]
+        solutions = [each for request in requests for each in self._solutions(request, indexes)]
         pins = [pin for each in solutions if not isinstance(each, str) for pin in each.pins]
         plan.files |= {pin.file for pin in pins}
         reasons = (each for each in solutions if isinstance(each, str))
         plan.problems[:] = dict.fromkeys([*plan.problems, *reasons])
         return pins
 
-    def _by_line(self, request: ResolveRequest, indexes: IndexOrder) -> list[Solution | str]:
-        """Return why some requirements have no solution, and the solutions of the others."""
-        if not 1 < len(request.requirements) <= MAX_LINES:
-            return []
+    def _solutions(self, request: ResolveRequest, indexes: IndexOrder) -> list[Solution | str]:
+        """Return the solution; else why some lines have none, and the solutions of the others."""
+        whole = self._solve(request, indexes)
+        if not isinstance(whole, str) or not 1 < len(request.requirements) <= MAX_LINES:
+            return [whole]
         # One line does not have the hashes of its dependencies, which are on other lines.
         alone = [
             self._solve(replace(request, requirements=(each,), require_hashes=False), indexes)
@@ -306,9 +296,10 @@ class Planner:
         # Together, the good lines may need other versions than each does alone, and those are the
         # ones that the install takes once the bad lines are corrected.
         together = self._solve(replace(request, requirements=tuple(good)), indexes)
-        if isinstance(together, str):
-            return alone
-        return [*failed, together]
+        found: list[Solution | str] = alone if isinstance(together, str) else [*failed, together]
+        # A line that fails alone has a reason that names what is missing. If none does, the lines
+        # contradict each other, and only the reason of the whole says so.
+        return found if failed else [*found, whole]
 
     def _solve_through(
         self, node: PrefetchClient, request: ResolveRequest, indexes: IndexOrder
@@ -321,7 +312,7 @@ class Planner:
         )
         given = (*request.requirements, *request.constraints, *request.overrides)
         for url in (*(each.requirement.url for each in given), *(each.url for each in sources)):
-            node.add_direct_url(url)
+            node.proxy.add_direct_url(url)
         urls = () if indexes.has_only_links else indexes.urls
         resolver = node.resolver(urls, sources=named, links=indexes.link_pages)
         return resolver.solve(replace(request, sources=sources), with_hints=False)
@@ -368,17 +359,6 @@ def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Need
         for pin in pins:
             if not all(each in SpecifierSet(pin.record.requires_python) for each in versions):
                 yield reason.format(f"an older {pin.name}")
-
-
-def _choose(
-    package: LockedPackage, page: ProjectPage, target: Target, formats: FormatControl
-) -> CandidateFile | str:
-    """Return the file that an installer chooses for a locked package, or why there is none."""
-    file = locked_file(package, page, target, formats)
-    if file is not None:
-        return file
-    where = f"; the lock file names {index}" if (index := index_root(package.index)) else ""
-    return f"the index has no such file for Python {target.python}{where}"
 
 
 def by_filename(files: Iterable[CandidateFile]) -> list[CandidateFile]:

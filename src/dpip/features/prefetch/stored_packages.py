@@ -1,8 +1,8 @@
 """The packages that a home has, read as an index: what `planner.py` plans with.
 
 Each extra index has pages of its own. An index is named by its URL, and the node's own index by
-`OWN`. One URL may have pages in several places, see `StoredPackages`. Archives by URL and from pages
-of --find-links belong to no index: `StoredUrls` has them.
+`OWN`. One URL may have pages in several places, see `StoredPackages`. Archives by URL and from
+pages of --find-links belong to no index: `StoredUrls` has them.
 """
 
 from __future__ import annotations
@@ -355,8 +355,9 @@ class StoredPackages:
         self.routes = routes
         self.relayed = relayed
         self.upstream = upstream
-        self.own = StoredIndex(OWN, catalog, archives, guards and guards.main, routes.extends)
-        self.urls = StoredUrls(catalog, archives, guards and guards.of(OWNER_URLS))
+        main, of_urls = (guards.main, guards.of(OWNER_URLS)) if guards else (None, None)
+        self.own = StoredIndex(OWN, catalog, archives, main, routes.extends)
+        self.urls = StoredUrls(catalog, archives, of_urls)
         self._open = {OWN: self.own}
 
     def _get(self, key: str) -> StoredIndex:
@@ -402,7 +403,7 @@ class StoredPackages:
     def index_at(self, url: str) -> str:
         """Return the index that answers for a URL: that URL without its login, or OWN."""
         root = index_root(url)
-        return root if root in self.relayed else OWN
+        return root if root and root in self.relayed else OWN
 
     def has_answer(self, index: str, name: str) -> bool:
         """Return whether an index's page of a project is stored, or that it has none."""

@@ -225,11 +225,7 @@ def _needed_files(
 
 def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[FileRecord]:
     """Let the node download what is missing; return all files. Raises IncompleteSnapshot."""
-    with (
-        Progress("resolving", quiet=quiet) as reading,
-        Progress("downloading", unit="B", quiet=quiet) as loading,
-    ):
-        fetched = prefetch(tasks, config, reading.show, loading.show)
+    fetched = prefetch(tasks, config, quiet=quiet)
     if problems := _listed(tasks, [plan.problems for plan in fetched.plans]):
         raise IncompleteSnapshot(f"the snapshot would be incomplete:{problems}")
     if doubts := _listed(tasks, [plan.doubts for plan in fetched.plans]):
