@@ -77,7 +77,7 @@ class Resolution:
         self,
         packages: Iterable[PinnedPackage],
         warnings: Iterable[str],
-        source: tuple[Solution, CommandInputs, ResolveOptions],
+        source: tuple[Solution, CommandInputs],
     ) -> None:
         self.packages = tuple(packages)
         self.warnings = tuple(warnings)
@@ -164,10 +164,10 @@ def resolve(
     )
     with control.using(settings.find_home().absolute()):
         given = read_inputs(options, default_index(options))
-        with open_resolver(given, options) as resolver:
+        with open_resolver(given) as resolver:
             # Making the request takes time, in which the first pages can arrive.
             resolver.facts.prefetch(given.names())
-            outcome = resolver.solve(make_request(given, options))
+            outcome = resolver.solve(make_request(given))
             if isinstance(outcome, Impossible):
                 why = outcome.explanation
                 reason = reason_of_node(why, resolver, given)
@@ -175,9 +175,7 @@ def resolve(
                     "\n  ".join(["no solution found", *why.lines]),
                     hint="\n".join(filter(None, [reason, *why.hints])),
                 )
-    return Resolution(
-        map(_package, outcome.pins), [*warnings, *outcome.warnings], (outcome, given, options)
-    )
+    return Resolution(map(_package, outcome.pins), [*warnings, *outcome.warnings], (outcome, given))
 
 
 def download(
@@ -207,7 +205,7 @@ def download(
         DpipError: A name is not in the resolution, or a file cannot be fetched, verified or
             written. The files that were verified until then stay.
     """
-    solution, given, options = resolution._source  # noqa: SLF001 - private to this module
+    solution, given = resolution._source  # noqa: SLF001 - private to this module
     known = {pin.name for pin in solution.pins}
     wanted = known if names is None else set(map(normalize, _texts(names)))
     if unknown := sorted(wanted - known):
@@ -220,7 +218,7 @@ def download(
 
     with (
         control.using(settings.find_home().absolute()),
-        open_resolver(given, options) as resolver,
+        open_resolver(given) as resolver,
     ):
         paths = resolver.download(pins, Path(directory), report)
     return {pin.name: path for pin, path in zip(pins, paths, strict=True)}

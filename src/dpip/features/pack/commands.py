@@ -60,13 +60,13 @@ def run(args: argparse.Namespace) -> int:
     try:
         with (
             Progress("resolving", quiet=args.quiet, style=args.progress_bar) as progress,
-            open_resolver(given, options, progress.show) as engine,
+            open_resolver(given, progress.show) as engine,
         ):
             engine.facts.prefetch(given.names())
             # The node alone has its private packages.
             on_node = f"{given.node.url}/" if given.node else None
             wheels = WheelReader(engine, include=args.include, local_url=on_node)
-            request = partial(_request, options, given)
+            request = partial(_request, given)
             planner = PackPlanner(engine, wheels, request, program, pythons)
             plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
             body = archive.pack(plan, system_packages=bool(given.inputs.excluded))
@@ -95,13 +95,11 @@ def _for_target(options: ResolveOptions, python: str, platform: str | None) -> R
     return replace(options, python_version=python, python_platform=platform, universal=False)
 
 
-def _request(
-    options: ResolveOptions, given: CommandInputs, python: str, platform: str | None
-) -> ResolveRequest:
+def _request(given: CommandInputs, python: str, platform: str | None) -> ResolveRequest:
     for path, bounds in given.inputs.requires_python.items():
         if not admits(python, bounds):
             raise CannotPack(f"{path} needs Python {bounds}")
-    return make_request(given, _for_target(options, python, platform))
+    return make_request(replace(given, options=_for_target(given.options, python, platform)))
 
 
 def _report(args: argparse.Namespace, plan: PackPlan, size: int) -> None:

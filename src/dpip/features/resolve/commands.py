@@ -199,11 +199,11 @@ def run(args: argparse.Namespace) -> int:
     given = read_inputs(options, default)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
-    with open_resolver(given, options, progress.show, earlier) as engine:
+    with open_resolver(given, progress.show, earlier) as engine:
         with progress:
             # Making the request takes time, in which the first pages can arrive.
             engine.facts.prefetch(given.names())
-            request = _request(given, options, earlier, args)
+            request = _request(given, earlier, args)
             outcome = engine.solve(request, on_conflict=partial(_print_conflict, args))
         if isinstance(outcome, Impossible):
             _explain(outcome.explanation, args)
@@ -214,7 +214,8 @@ def run(args: argparse.Namespace) -> int:
         if args.download:
             _download(outcome, engine, args)
     solution = with_true_indexes(outcome, given)
-    _warn_of_files_on_node(solution, given, args)
+    if given.node is not None and args.format == "pylock":
+        _warn_of_files_on_node(solution, given.node.url, args)
     if args.verbose:
         _print_details(solution, given)
     body, lines = rendered(solution, request, given, args)
@@ -292,13 +293,10 @@ def _lock_folder(args: argparse.Namespace) -> Path:
 
 
 def _request(
-    given: CommandInputs,
-    options: ResolveOptions,
-    earlier: EarlierLock,
-    args: argparse.Namespace,
+    given: CommandInputs, earlier: EarlierLock, args: argparse.Namespace
 ) -> ResolveRequest:
     """Return the request, with what the output needs and what the output file already pins."""
-    request = make_request(given, options)
+    request = make_request(given)
     upgrades = map(parse_dependency, args.upgrade_package)
     limits = [UserRequirement(each, "--upgrade-package") for each in upgrades if each.specifier]
     return replace(
@@ -354,12 +352,7 @@ def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) ->
             _warn(args, f"{pin.name} has no file to download")
 
 
-def _warn_of_files_on_node(
-    solution: Solution, given: CommandInputs, args: argparse.Namespace
-) -> None:
-    if given.node is None or args.format != "pylock":
-        return
-    url = given.node.url
+def _warn_of_files_on_node(solution: Solution, url: str, args: argparse.Namespace) -> None:
     if local := [pin.name for pin in solution.pins if pin.file.url.startswith(f"{url}/")]:
         _warn(
             args,

@@ -63,7 +63,7 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
     Starts the node if the home has stored packages or rules. Raises PipMissing, HomeNotWritable and
     the errors of starting a node.
     """
-    connection = with_connection_options(connection_settings(), options)
+    connection = _connection(options)
     if options.index_url or options.no_index:
         return DefaultIndex(options.index_url, connection)
     loaded = settings.load()
@@ -75,10 +75,9 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
     return DefaultIndex(upstream_of(loaded).index_url, connection, extra, links, node)
 
 
-def with_connection_options(
-    connection: ConnectionSettings, options: ResolveOptions
-) -> ConnectionSettings:
-    """Return the settings with `--proxy` and `--cert`. Raises UsageError."""
+def _connection(options: ResolveOptions) -> ConnectionSettings:
+    """Return pip's settings with `--proxy` and `--cert`. Raises UsageError."""
+    connection = connection_settings()
     if options.proxy:
         connection = connection._replace(
             http_proxy=options.proxy, https_proxy=options.proxy, no_proxy=""
@@ -129,15 +128,14 @@ def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
     texts = [*inputs.config_settings, *options.config_settings]
     if not (inputs.build_constraints or texts or options.no_build_isolation):
         return None
-    settings: dict[str, str | list[str]] = {}
+    values: dict[str, list[str]] = {}
     for text in texts:
         key, equals, value = text.partition("=")
         if not equals:
             raise UsageError(f"invalid setting {text!r}", hint="write it as KEY=VALUE")
-        # As in pip, the backend gets a text for a key that is given once, and else a list.
-        before = settings.get(key, [])
-        values = [*before, value] if isinstance(before, list) else [before, value]
-        settings[key] = values if len(values) > 1 else value
+        values.setdefault(key, []).append(value)
+    # As in pip, the backend gets a text for a key that is given once, and else a list.
+    settings = {key: each if len(each) > 1 else each[0] for key, each in values.items()}
     python = ""
     if options.no_build_isolation:
         # The build then needs the packages of the user's environment, so it runs in that Python.
@@ -250,8 +248,6 @@ def watched_files() -> list[str]:
 
 def local_files(find_links: tuple[str, ...]) -> list[str] | None:
     """Return the paths of --find-links and of the files in them; None if one is a URL."""
-    if not find_links:
-        return []
     paths: list[Path] = []
     for place in find_links:
         # Nothing on this machine shows whether that page has changed, so no result is cached.

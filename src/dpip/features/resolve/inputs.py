@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,11 +20,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import UsageError
-from dpip.base.http.pip_config import (
-    connection_settings,
-)
 from dpip.base.http.transport import Transport, get
-from dpip.features.resolve.indexes import index_config, way_to_indexes, with_connection_options
+from dpip.features.resolve.indexes import index_config, way_to_indexes
 from dpip.resolver.inputs import (
     ALL,
     ProjectReader,
@@ -41,17 +39,18 @@ from dpip.resolver.search.facts import Requirement
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.own_proxy import HomeNode
     from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import IndexConfig, ResolveRequest, UserRequirement
     from dpip.resolver.formats.requirements_txt import Inputs
-    from dpip.resolver.markers.environment import Target
 
 
 class CommandInputs(msgspec.Struct, frozen=True):
     """The requirements and indexes of a command line and of the files that it names."""
 
+    options: ResolveOptions
     inputs: Inputs
     index_config: IndexConfig
     node: HomeNode | None
@@ -87,7 +86,7 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
 
     Warns of what is ignored. Raises UsageError with the file and line.
     """
-    files = ProjectFiles(read_other=partial(_bytes, options=options))
+    files = ProjectFiles(read_other=partial(_bytes, options, default.connection))
     inputs = _inputs(options, files)
     # An empty file or group is no mistake, and has an empty solution.
     names_files = options.requirements or options.group or options.requirements_from_script
@@ -105,12 +104,15 @@ def read_inputs(options: ResolveOptions, default: DefaultIndex) -> CommandInputs
     node, proxy = way_to_indexes(options, inputs, config, default if is_default else None)
     uses_upstream = node is not None and is_default and default.is_upstream
     config = msgspec.structs.replace(config, proxy=proxy)
-    return CommandInputs(inputs, config, node, uses_upstream, files)
+    return CommandInputs(options, inputs, config, node, uses_upstream, files)
 
 
-def make_request(given: CommandInputs, options: ResolveOptions) -> ResolveRequest:
+def make_request(given: CommandInputs) -> ResolveRequest:
     """Return the request for the solver. Options take precedence over the settings in files."""
-    found = to_request(given.inputs, target_of(options, options.python_version))
+    options = given.options
+    python, system, tags = options.python_version, options.python_platform, options.platform
+    wanted = target(python, system, tags, implementation=options.implementation, abis=options.abi)
+    found = to_request(given.inputs, wanted)
     exclude_newer = options.exclude_newer
     if exclude_newer is None:  # not `or`, because 0 is a time too
         exclude_newer = found.exclude_newer
@@ -137,12 +139,6 @@ def make_request(given: CommandInputs, options: ResolveOptions) -> ResolveReques
         environments=environments,
         required_environments=required_environments,
     )
-
-
-def target_of(options: ResolveOptions, python: str | None) -> Target:
-    """Return the target environment of the command line, for a Python version."""
-    system, tags = options.python_platform, options.platform
-    return target(python, system, tags, implementation=options.implementation, abis=options.abi)
 
 
 def _pythons(options: ResolveOptions) -> str:
@@ -235,7 +231,7 @@ def _check_python(options: ResolveOptions, path: str, requires_python: str) -> N
         )
 
 
-def _bytes(location: str, options: ResolveOptions) -> bytes:
+def _bytes(options: ResolveOptions, connection: ConnectionSettings, location: str) -> bytes:
     """Return what is not a regular file: standard input, a pipe, or a URL."""
     if location == "-":
         return sys.stdin.read().encode()
@@ -243,9 +239,5 @@ def _bytes(location: str, options: ResolveOptions) -> bytes:
         return Path(location).read_bytes()
     if options.offline:
         raise UsageError(f"cannot read {location} offline")
-    connection = with_connection_options(connection_settings(), options)
-    transport = Transport(settings=connection.trusting(options.trusted_host))
-    try:
+    with closing(Transport(settings=connection.trusting(options.trusted_host))) as transport:
         return get(transport, location, {"Accept-Encoding": "gzip"}, 64 * 2**20)
-    finally:
-        transport.close()

@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import Explanation, Pin, Solution
     from dpip.resolver.locking import EarlierLock
-    from dpip.resolver.search.facts import CandidateFile
 
 
 def default_python(*, universal: bool = False) -> str | None:
@@ -57,7 +56,6 @@ def _database_in(directory: Path) -> Path | None:
 @contextmanager
 def open_resolver(
     given: CommandInputs,
-    options: ResolveOptions,
     progress: Callable[[int, int], object] = lambda _requested, _received: None,
     earlier: EarlierLock | None = None,
 ) -> Iterator[Resolver]:
@@ -67,7 +65,8 @@ def open_resolver(
     `options.warn` is told if an outage or a rule has changed the pages. `earlier` is the output
     file whose pins are kept.
     """
-    config, directory, began = given.index_config, cache_directory(options), time.time()
+    options, config = given.options, given.index_config
+    directory, began = cache_directory(options), time.time()
     proxy = None
     with ExitStack() as stack:
         if given.node is not None:
@@ -117,18 +116,14 @@ def with_true_indexes(solution: Solution, given: CommandInputs) -> Solution:
     if node is None:
         return solution
 
-    def corrected(pin: Pin, file: CandidateFile) -> CandidateFile:
-        return replace(file, index=node.index_of(pin.name, file)) if file.index else file
-
-    pins = (
-        replace(
-            pin,
-            file=corrected(pin, pin.file),
-            files=tuple(corrected(pin, file) for file in pin.files),
+    def corrected(pin: Pin) -> Pin:
+        file, *files = (
+            replace(each, index=node.index_of(pin.name, each)) if each.index else each
+            for each in (pin.file, *pin.files)
         )
-        for pin in solution.pins
-    )
-    return replace(solution, pins=tuple(pins))
+        return replace(pin, file=file, files=tuple(files))
+
+    return replace(solution, pins=tuple(map(corrected, solution.pins)))
 
 
 def reason_of_node(explanation: Explanation, resolver: Resolver, given: CommandInputs) -> str:
