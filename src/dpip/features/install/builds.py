@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from dpip.client.environment import Children
 from dpip.client.target_environment import pip_process
 from dpip.features.install.distributions import PackageMetadata, installed_in
+from dpip.features.install.fetching import progress
 from dpip.features.install.options import FOR_BUILDS, GivenOption, LeftToPip
 from dpip.features.install.signals import Stopped
 from dpip.resolver.installing import CoreMetadata, dependencies_in
@@ -27,8 +28,7 @@ from dpip.resolver.installing import CoreMetadata, dependencies_in
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dpip.features.install.environment import PipCommand
-    from dpip.features.install.options import PipOptions
+    from dpip.features.install.environment import ExaminedCommand
     from dpip.resolver.search.facts import CandidateFile
 
 
@@ -47,21 +47,21 @@ def archive_requirement(name: str, file: CandidateFile) -> GivenOption:
 class PipBuilds:
     """Runs pip in the staging `folder`. Its methods raise LeftToPip, Stopped and OSError."""
 
-    def __init__(self, command: PipCommand, options: PipOptions, folder: Path) -> None:
-        self._command = command
-        self._options = [each for each in options.given if each.name in FOR_BUILDS]
+    def __init__(self, examined: ExaminedCommand, folder: Path) -> None:
+        self._command, self._options, self._python, _ = examined
         self._folder = folder
         self.trees: list[Path] = []
         """The prefixes that pip has installed into."""
         self.warnings = ""
         """What pip has printed, such as that something is deprecated."""
 
-    def install(self, wanted: Sequence[GivenOption], site: str) -> dict[str, PackageMetadata]:
-        """Install into a new prefix, which has its modules in `site`. Returns them by name."""
+    def install(self, wanted: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
+        """Install into a new prefix. Returns the packages by name."""
+        assert self._python.layout is not None, "`decision.py` has checked it"
         tree = self._folder / f"built-{len(self.trees)}"
         self.trees.append(tree)
         self._run(wanted, "--no-compile", "--prefix", str(tree))
-        built = installed_in([str(tree / site)])
+        built = installed_in([str(tree / self._python.layout[0])])
         if len(built) != len(wanted):
             raise LeftToPip("a build has not given one ordinary package")
         return built
@@ -81,7 +81,7 @@ class PipBuilds:
         return found
 
     def _run(self, wanted: Sequence[GivenOption], *more: str) -> None:
-        given = [*self._options, *wanted]
+        given = [*(each for each in self._options.given if each.name in FOR_BUILDS), *wanted]
         # What was in a file stays in one: it may have a password, and all users can see arguments.
         lines = [
             shlex.join(each.words()) if each.name else each.value
@@ -97,6 +97,7 @@ class PipBuilds:
             command = self._command
             words, environ = pip_process([*command.start, "install", *arguments], command.environ)
             with (
+                progress(self._options, "building"),
                 Children() as children,
                 subprocess.Popen(
                     words, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE

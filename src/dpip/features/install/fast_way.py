@@ -106,7 +106,7 @@ class _Job:
         self._examined = examined
         self._command, self._options, self._python, self._pip = examined
         self._wanted = wanted
-        self._builds = PipBuilds(self._command, self._options, folder)
+        self._builds = PipBuilds(examined, folder)
         self._folder = folder
         self._installed: dict[str, PackageMetadata] = {}
         self._built: dict[str, PackageMetadata] = {}
@@ -246,8 +246,7 @@ class _Job:
                 raise LeftToPip("a project from a path or a URL is installed already")
             if wanted.editable and not self._makes_editable_wheel(wanted.requirement.url):
                 raise LeftToPip("an editable project is a repository, or has no pyproject.toml")
-        with progress(options, "building"):
-            built = self._builds.install([given for _, given in direct], self._site())
+        built = self._builds.install([given for _, given in direct])
         if replaced := built.keys() & self._installed.keys():
             raise LeftToPip(f"{min(replaced)} has to be replaced")
         self._built |= built
@@ -277,11 +276,8 @@ class _Job:
         if len(releases) != len(files) or lacks_hash or any(map(options.get, FOR_TAGS)):
             raise LeftToPip(f"dpip cannot have {files[0].filename} built")
         wanted = [archive_requirement(name, file) for file, (name, _) in releases.items()]
-        with progress(options, "building"):
-            if options.command == "install":
-                self._built |= self._builds.install(wanted, self._site())
-            else:
-                self._built |= self._builds.describe(wanted)
+        build = self._builds.install if options.command == "install" else self._builds.describe
+        self._built |= build(wanted)
         for file, (name, version) in releases.items():
             built = self._built.get(name)
             if not built or not admits(Requirement(name, f"=={version}"), built.record.version):
@@ -289,10 +285,6 @@ class _Job:
         return {file: self._built[name].record for file, (name, _) in releases.items()}
 
     # Installing
-
-    def _site(self) -> str:
-        assert self._python.layout is not None, "`decision.py` has checked it"
-        return self._python.layout[0]
 
     def _prepare(
         self,
