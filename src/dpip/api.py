@@ -19,9 +19,9 @@ from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
 from dpip.features.resolve.run_resolver import (
-    default_python,
     open_resolver,
     reason_of_node,
+    with_default_python,
 )
 from dpip.resolver import Impossible
 from dpip.resolver.inputs import ALL, RESOLUTIONS, parse_date
@@ -151,7 +151,7 @@ def resolve(
         requirement=_texts(requirements),
         requirements=_texts(files),
         constraint=_texts(constraint_files),
-        python_version=python or default_python(),
+        python_version=python,
         python_platform=platform,
         index_url=index_url,
         extra_index_url=_texts(extra_index_urls),
@@ -162,6 +162,7 @@ def resolve(
         exclude_newer=None if exclude_newer is None else parse_date(exclude_newer),
         offline=offline or settings.load().offline,
     )
+    options = with_default_python(options)
     with control.using(settings.find_home().absolute()):
         given = read_inputs(options, default_index(options))
         with open_resolver(given) as resolver:

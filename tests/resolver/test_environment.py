@@ -23,6 +23,20 @@ def test_tag_order_matches_packaging() -> None:
     assert len(set(ranks)) == len(ranks)
 
 
+@pytest.mark.skipif(sys.implementation.name != "cpython", reason="changes CPython's tags")
+@pytest.mark.parametrize("platform", [None, "windows"])
+def test_a_free_threaded_python_has_its_own_abi(
+    monkeypatch: pytest.MonkeyPatch, platform: str | None
+) -> None:
+    python = "cp{}{}".format(*sys.version_info)
+    monkeypatch.setattr(reference, "_cpython_abis", lambda *_, **__: [f"{python}t"])
+    here = target(None, platform)
+    system = next(iter(here.tags.platforms))
+    assert here.rank(f"a-1-{python}-{python}t-{system}.whl") is not None
+    assert here.rank(f"a-1-{python}-{python}-{system}.whl") is None
+    assert here.rank(f"a-1-{python}-abi3-{system}.whl") is None
+
+
 def test_marker_variables_match_packaging() -> None:
     assert current_target().variables == {k: str(v) for k, v in default_environment().items()}
 

@@ -172,6 +172,12 @@ def target_version(environ: Mapping[str, str]) -> str | None:
         raise NoEnvironment(f"cannot run {python}", hint=hint) from None
 
 
+def is_free_threaded(python: Path) -> bool:
+    """Return whether the Python of an environment is built without the GIL. It does not run."""
+    folder = environment_of(python)
+    return any(folder.glob("lib/python3.*t")) or any(python.parent.glob("python3.*t.exe"))
+
+
 def _is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
     """Return whether the user has chosen a Python, by activating it or by running dpip with it."""
     folders = (environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX"))

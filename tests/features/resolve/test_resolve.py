@@ -6,10 +6,12 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from tests.features.pack.packing import tagged
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.base.cache_directory import FILE_NAME
+from dpip.base.system.places import environment_program
 from dpip.cli import main
 
 pytestmark = pytest.mark.process
@@ -38,6 +40,34 @@ def test_extras_and_static_sdists(index: FixtureIndex, capsys: pytest.CaptureFix
     with index:
         assert run("app[x]", "--index-url", index.url) == 0
     assert pins(capsys.readouterr().out) == {"app": "1.0", "lib": "1.0", "tool": "0.1"}
+
+
+@pytest.mark.parametrize(("library", "chosen"), [("python3.13", "2.0"), ("python3.13t", "1.0")])
+def test_wheels_are_for_the_abi_of_the_environment(
+    index: FixtureIndex,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    *,
+    library: str,
+    chosen: str,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("VIRTUAL_ENV", raising=False)
+    monkeypatch.delenv("CONDA_PREFIX", raising=False)
+    Path(".venv/lib", library).mkdir(parents=True)
+    python = environment_program(".venv")
+    python.parent.mkdir()
+    python.touch()
+    Path(".venv/pyvenv.cfg").write_text("version = 3.13.1\n")
+    index.add(
+        "fast",
+        tagged(wheel("fast", "1.0"), "cp313-cp313t-win_amd64"),
+        tagged(wheel("fast", "2.0"), "cp313-cp313-win_amd64"),
+    )
+    with index:
+        assert run("fast", "--index-url", index.url, "--python-platform", "windows") == 0
+    assert pins(capsys.readouterr().out) == {"fast": chosen}
 
 
 def test_files_of_requirements_constraints_and_overrides(

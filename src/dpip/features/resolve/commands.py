@@ -33,9 +33,9 @@ from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
 from dpip.features.resolve.run_resolver import (
     cache_directory,
-    default_python,
     open_resolver,
     reason_of_node,
+    with_default_python,
     with_true_indexes,
 )
 from dpip.resolver import Impossible, UserRequirement
@@ -188,9 +188,8 @@ def run(args: argparse.Namespace) -> int:
     if args.output:
         output.check(args.output)
     args.format = args.format or _format_of(args.output)
-    args.python_version = args.python_version or default_python(universal=args.universal)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
-    options = options_of(args)
+    options = with_default_python(options_of(args))
     default = default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
     states = _watched_states(args, default)

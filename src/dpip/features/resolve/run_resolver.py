@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from dpip.base.cache_directory import FILE_NAME, default_directory
 from dpip.base.http.errors import HttpFailure
 from dpip.base.system import machines
-from dpip.client.target_environment import target_version
+from dpip.client.target_environment import is_free_threaded, target_python, target_version
 from dpip.resolver import ResolveCache, Resolver
 
 if TYPE_CHECKING:
@@ -29,11 +29,18 @@ if TYPE_CHECKING:
     from dpip.resolver.locking import EarlierLock
 
 
-def default_python(*, universal: bool = False) -> str | None:
-    """Return the Python version of the user's environment, or None for dpip's own."""
-    version = target_version(os.environ)
-    # A universal lock file must not depend on the patch version of one machine.
-    return version.rpartition(".")[0] if version and universal else version
+def with_default_python(options: ResolveOptions) -> ResolveOptions:
+    """Return options for the Python of the user's environment, unless they name a version."""
+    if options.python_version or not (version := target_version(os.environ)):
+        return options
+    major, minor, *_ = version.split(".")
+    if options.universal:
+        # A universal lock file must not depend on the patch version of one machine.
+        return replace(options, python_version=f"{major}.{minor}")
+    python = target_python(os.environ)
+    if python and is_free_threaded(python) and not (options.abi or options.implementation):
+        options = replace(options, abi=[f"cp{major}{minor}t"])
+    return replace(options, python_version=version)
 
 
 def cache_directory(options: ResolveOptions) -> Path:

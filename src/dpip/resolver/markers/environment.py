@@ -131,7 +131,9 @@ def current_target() -> Target:
     """Return the target for this interpreter on this machine."""
     variables = {name: str(value) for name, value in default_environment().items()}
     if interpreter_name() == "cp":
-        pairs = _pairs(variables["python_version"])
+        # A free-threaded build has an ABI of its own, such as cp313t, and a debug build has two.
+        own = [tag.abi for tag in tags.cpython_tags(platforms=[ANY]) if tag.abi.startswith("cp")]
+        pairs = _pairs(variables["python_version"], "cp", own)
     else:
         pairs = [(tag.interpreter, tag.abi) for tag in sys_tags()]
     return Target(variables, _tags(pairs, platform_tags()))
@@ -156,7 +158,9 @@ def target(
     variables = {**here.variables, **(_python_variables(python) if python else {})}
     if name := _IMPLEMENTATIONS.get(implementation or ""):
         variables |= {"implementation_name": name.lower(), "platform_python_implementation": name}
-    pairs = _pairs(variables["python_version"], implementation or "cp", abis)
+    pairs = list(here.tags.pairs)
+    if python or implementation or abis:
+        pairs = _pairs(variables["python_version"], implementation or "cp", abis)
     if platform is None and not tags:
         return Target(variables, _tags(pairs, here.tags.platforms))
     parts = [_from_tag(tag) for tag in tags or [_tag_of(str(platform))] if tag != ANY]
