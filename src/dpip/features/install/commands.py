@@ -38,71 +38,61 @@ def run(words: Sequence[str], environ: Mapping[str, str], *, use_pip: bool = Fal
 
     Raises CannotWrite if the disk is full; the environment is then as it was.
     """
+    use_pip = use_pip or environ.get(USE_PIP, "0").lower() not in {"", *OFF}
     try:
         with stopping_on_signals():
-            return _Job(PipCommand(words, environ), use_pip=use_pip).run()
+            return _choose(PipCommand(words, environ), use_pip=use_pip)
     except Stopped as stopped:
         return stopped.exit_code
 
 
-class _Job:
-    """One command. What is found out on dpip's way also serves pip's."""
-
-    def __init__(self, command: PipCommand, *, use_pip: bool) -> None:
-        self._command = command
-        self._use_pip = use_pip or command.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
-        self._examined: ExaminedCommand | None = None
-        """None as long as dpip does not know all that pip is told."""
-
-    def run(self) -> int:
+def _choose(command: PipCommand, *, use_pip: bool) -> int:
+    """Try dpip's way, else take pip's. What is found out on the first also serves the second."""
+    examined = None  # as long as dpip does not know all that pip is told
+    try:
+        arguments = parse_arguments(command.arguments)
         try:
-            self._without_pip()
-        except LeftToPip as reason:
-            self._explain(f"pip does the job: {reason}")
-            return run_pip(self._command, self._examined)
-        self._explain("dpip has done the job, because pip's result was certain")
-        return 0
-
-    def _without_pip(self) -> None:
-        arguments = parse_arguments(self._command.arguments)
-        try:
-            self._check_arguments(arguments)
+            _check_arguments(command, arguments, use_pip=use_pip)
         except LeftToPip:
             if arguments.command == "install":
                 # To compile, dpip must know where pip installs, and whether bytecode is wanted.
-                self._examine(arguments, PythonProbe(self._command, arguments))
+                examined = _examine(command, arguments, PythonProbe(command, arguments))
             raise
-        probe = PythonProbe(self._command, arguments)
+        probe = PythonProbe(command, arguments)
         # Only now: it takes as long as the probe, and pip's way needs none of it.
         from dpip.features.install import fast_way  # noqa: PLC0415 - slow
 
-        examined = self._examine(arguments, probe)
+        examined = _examine(command, arguments, probe)
         decision.check_options(examined.options)
         decision.check_environment(examined.options, examined.python, examined.pip)
         fast_way.run(examined)
+    except LeftToPip as reason:
+        _explain(f"pip does the job: {reason}", command, examined)
+        return run_pip(command, examined)
+    _explain("dpip has done the job, because pip's result was certain", command, examined)
+    return 0
 
-    def _check_arguments(self, arguments: PipOptions) -> None:
-        if self._use_pip:
-            raise LeftToPip(f"--use-pip or {USE_PIP} says so")
-        if OUTSIDE not in self._command.environ:
-            raise LeftToPip("there is no node")
-        decision.check_options(arguments)
 
-    def _examine(self, arguments: PipOptions, probe: PythonProbe) -> ExaminedCommand:
-        python = probe.answer()
-        if python.pip is None:
-            raise LeftToPip("dpip cannot examine this pip")
-        settings = read_settings(arguments.command, python.pip, self._command.environ)
-        options = with_settings(arguments, settings)
-        self._examined = ExaminedCommand(self._command, options, python, python.pip)
-        return self._examined
+def _check_arguments(command: PipCommand, arguments: PipOptions, *, use_pip: bool) -> None:
+    if use_pip:
+        raise LeftToPip(f"--use-pip or {USE_PIP} says so")
+    if OUTSIDE not in command.environ:
+        raise LeftToPip("there is no node")
+    decision.check_options(arguments)
 
-    def _explain(self, line: str) -> None:
-        if self._examined is not None:
-            is_verbose = self._examined.options.verbosity > 0
-        else:
-            is_verbose = any(
-                word[:2] == "-v" or word == "--verbose" for word in self._command.arguments
-            )
-        if is_verbose:
-            sys.stderr.write(f"dpip: {line}\n")
+
+def _examine(command: PipCommand, arguments: PipOptions, probe: PythonProbe) -> ExaminedCommand:
+    python = probe.answer()
+    if python.pip is None:
+        raise LeftToPip("dpip cannot examine this pip")
+    settings = read_settings(arguments.command, python.pip, command.environ)
+    return ExaminedCommand(command, with_settings(arguments, settings), python, python.pip)
+
+
+def _explain(line: str, command: PipCommand, examined: ExaminedCommand | None) -> None:
+    if examined is not None:
+        is_verbose = examined.options.verbosity > 0
+    else:
+        is_verbose = any(word[:2] == "-v" or word == "--verbose" for word in command.arguments)
+    if is_verbose:
+        sys.stderr.write(f"dpip: {line}\n")
