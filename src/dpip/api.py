@@ -19,9 +19,9 @@ from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
 from dpip.features.resolve.run_resolver import (
-    default_python,
     open_resolver,
     reason_of_node,
+    with_default_python,
 )
 from dpip.resolver import Impossible
 from dpip.resolver.inputs import ALL, RESOLUTIONS, parse_date
@@ -73,7 +73,7 @@ class Resolution:
     """All packages to install, sorted by name."""
     warnings: tuple[str, ...]
     """What `dpip resolve` would warn of, such as a yanked version."""
-    _source: tuple[Solution, CommandInputs, ResolveOptions]
+    _source: tuple[Solution, CommandInputs]
 
     def __iter__(self) -> Iterator[PinnedPackage]:
         return iter(self.packages)
@@ -143,7 +143,7 @@ def resolve(
         requirement=_texts(requirements),
         requirements=_texts(files),
         constraint=_texts(constraint_files),
-        python_version=python or default_python(),
+        python_version=python,
         python_platform=platform,
         index_url=index_url,
         extra_index_url=_texts(extra_index_urls),
@@ -154,12 +154,13 @@ def resolve(
         exclude_newer=None if exclude_newer is None else parse_date(exclude_newer),
         offline=offline or settings.load().offline,
     )
+    options = with_default_python(options)
     with control.using(settings.find_home().absolute()):
         given = read_inputs(options, default_index(options))
-        with open_resolver(given, options) as resolver:
+        with open_resolver(given) as resolver:
             # Making the request takes time, in which the first pages can arrive.
             resolver.facts.prefetch(given.names())
-            outcome = resolver.solve(make_request(given, options))
+            outcome = resolver.solve(make_request(given))
             if isinstance(outcome, Impossible):
                 why = outcome.explanation
                 reason = reason_of_node(why, resolver, given)
@@ -168,7 +169,7 @@ def resolve(
                     hint="\n".join(filter(None, [reason, *why.hints])),
                 )
     packages = tuple(map(_package, outcome.pins))
-    return Resolution(packages, (*warnings, *outcome.warnings), (outcome, given, options))
+    return Resolution(packages, (*warnings, *outcome.warnings), (outcome, given))
 
 
 def download(
@@ -198,7 +199,7 @@ def download(
         DpipError: A name is not in the resolution, or a file cannot be fetched, verified or
             written. The files that were verified until then stay.
     """
-    solution, given, options = resolution._source  # noqa: SLF001 - private to this module
+    solution, given = resolution._source  # noqa: SLF001 - private to this module
     known = {pin.name for pin in solution.pins}
     wanted = known if names is None else set(map(normalize, _texts(names)))
     if unknown := sorted(wanted - known):
@@ -211,7 +212,7 @@ def download(
 
     with (
         control.using(settings.find_home().absolute()),
-        open_resolver(given, options) as resolver,
+        open_resolver(given) as resolver,
     ):
         paths = resolver.download(pins, Path(directory), report)
     return {pin.name: path for pin, path in zip(pins, paths, strict=True)}

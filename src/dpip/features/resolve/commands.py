@@ -33,9 +33,9 @@ from dpip.features.resolve.inputs import make_request, read_inputs
 from dpip.features.resolve.options import ResolveOptions
 from dpip.features.resolve.run_resolver import (
     cache_directory,
-    default_python,
     open_resolver,
     reason_of_node,
+    with_default_python,
     with_true_indexes,
 )
 from dpip.resolver import Impossible, UserRequirement
@@ -49,7 +49,6 @@ from dpip.resolver.inputs import (
 )
 from dpip.resolver.locking import (
     EarlierLock,
-    OutputPlace,
     as_json,
     as_pylock,
     as_requirements,
@@ -189,9 +188,8 @@ def run(args: argparse.Namespace) -> int:
     if args.output:
         output.check(args.output)
     args.format = args.format or _format_of(args.output)
-    args.python_version = args.python_version or default_python(universal=args.universal)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
-    options = options_of(args)
+    options = with_default_python(options_of(args))
     default = default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
     states = _watched_states(args, default)
@@ -200,11 +198,11 @@ def run(args: argparse.Namespace) -> int:
     given = read_inputs(options, default)
     given = replace(given, index_config=replace(given.index_config, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
-    with open_resolver(given, options, progress.show, earlier) as engine:
+    with open_resolver(given, progress.show, earlier) as engine:
         with progress:
             # Making the request takes time, in which the first pages can arrive.
             engine.facts.prefetch(given.names())
-            request = _request(given, options, earlier, args)
+            request = _request(given, earlier, args)
             outcome = engine.solve(request, on_conflict=partial(_print_conflict, args))
         if isinstance(outcome, Impossible):
             _explain(outcome.explanation, args)
@@ -215,7 +213,8 @@ def run(args: argparse.Namespace) -> int:
         if args.download:
             _download(outcome, engine, args)
     solution = with_true_indexes(outcome, given)
-    _warn_of_files_on_node(solution, given, args)
+    if given.node is not None and args.format == "pylock":
+        _warn_of_files_on_node(solution, given.node.url, args)
     if args.verbose:
         _print_details(solution, given)
     body, lines = rendered(solution, request, given, args)
@@ -293,13 +292,10 @@ def _lock_folder(args: argparse.Namespace) -> Path:
 
 
 def _request(
-    given: CommandInputs,
-    options: ResolveOptions,
-    earlier: EarlierLock,
-    args: argparse.Namespace,
+    given: CommandInputs, earlier: EarlierLock, args: argparse.Namespace
 ) -> ResolveRequest:
     """Return the request, with what the output needs and what the output file already pins."""
-    request = make_request(given, options)
+    request = make_request(given)
     upgrades = map(parse_dependency, args.upgrade_package)
     limits = [UserRequirement(each, "--upgrade-package") for each in upgrades if each.specifier]
     return replace(
@@ -355,12 +351,7 @@ def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) ->
             _warn(args, f"{pin.name} has no file to download")
 
 
-def _warn_of_files_on_node(
-    solution: Solution, given: CommandInputs, args: argparse.Namespace
-) -> None:
-    if given.node is None or args.format != "pylock":
-        return
-    url = given.node.url
+def _warn_of_files_on_node(solution: Solution, url: str, args: argparse.Namespace) -> None:
     if local := [pin.name for pin in solution.pins if pin.file.url.startswith(f"{url}/")]:
         _warn(
             args,
@@ -373,10 +364,9 @@ def rendered(
     solution: Solution, request: ResolveRequest, given: CommandInputs, args: argparse.Namespace
 ) -> tuple[str, list[str]]:
     """Return the solution in the requested format, and warnings."""
-    inputs, here = given.inputs, Path.cwd()
+    inputs = given.inputs
     folder = _lock_folder(args) if args.format == "pylock" else None
-    place = OutputPlace(here, os.environ, folder)
-    solution = portable(_emitted(solution, request, args), inputs, place)
+    solution = portable(_emitted(solution, request, args), inputs, os.environ, folder)
     warnings = [*solution.warnings, *(_without_hashes(solution) if args.generate_hashes else ())]
     excluded = ", ".join(sorted(set(inputs.excluded)))
     header = f"# Excluded: {excluded}\n" if excluded else ""
@@ -398,7 +388,7 @@ def rendered(
         )
     # With --index-url, the main index of the files was not used.
     with_all = args.emit_index_url or (args.index_url and inputs.index_url)
-    options = index_options(solution, inputs, here, _indexes(given) if with_all else ())
+    options = index_options(solution, inputs, _indexes(given) if with_all else ())
     body = as_requirements(
         solution,
         hashes=args.generate_hashes,

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from dpip.base.cache_directory import FILE_NAME, default_directory
 from dpip.base.http.errors import HttpFailure
 from dpip.base.system import machines
-from dpip.client.target_environment import target_version
+from dpip.client.target_environment import is_free_threaded, target_python, target_version
 from dpip.resolver import ResolveCache, Resolver
 
 if TYPE_CHECKING:
@@ -27,14 +27,20 @@ if TYPE_CHECKING:
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import Explanation, Pin, Solution
     from dpip.resolver.locking import EarlierLock
-    from dpip.resolver.search.facts import CandidateFile
 
 
-def default_python(*, universal: bool = False) -> str | None:
-    """Return the Python version of the user's environment, or None for dpip's own."""
-    version = target_version(os.environ)
-    # A universal lock file must not depend on the patch version of one machine.
-    return version.rpartition(".")[0] if version and universal else version
+def with_default_python(options: ResolveOptions) -> ResolveOptions:
+    """Return options for the Python of the user's environment, unless they name a version."""
+    if options.python_version or not (version := target_version(os.environ)):
+        return options
+    major, minor, *_ = version.split(".")
+    if options.universal:
+        # A universal lock file must not depend on the patch version of one machine.
+        return replace(options, python_version=f"{major}.{minor}")
+    python = target_python(os.environ)
+    if python and is_free_threaded(python) and not (options.abi or options.implementation):
+        options = replace(options, abi=[f"cp{major}{minor}t"])
+    return replace(options, python_version=version)
 
 
 def cache_directory(options: ResolveOptions) -> Path:
@@ -57,7 +63,6 @@ def _database_in(directory: Path) -> Path | None:
 @contextmanager
 def open_resolver(
     given: CommandInputs,
-    options: ResolveOptions,
     progress: Callable[[int, int], object] = lambda _requested, _received: None,
     earlier: EarlierLock | None = None,
 ) -> Iterator[Resolver]:
@@ -67,7 +72,8 @@ def open_resolver(
     `options.warn` is told if an outage or a rule has changed the pages. `earlier` is the output
     file whose pins are kept.
     """
-    config, directory, began = given.index_config, cache_directory(options), time.time()
+    options, config = given.options, given.index_config
+    directory, began = cache_directory(options), time.time()
     proxy = None
     with ExitStack() as stack:
         if given.node is not None:
@@ -117,18 +123,14 @@ def with_true_indexes(solution: Solution, given: CommandInputs) -> Solution:
     if node is None:
         return solution
 
-    def corrected(pin: Pin, file: CandidateFile) -> CandidateFile:
-        return replace(file, index=node.index_of(pin.name, file)) if file.index else file
-
-    pins = (
-        replace(
-            pin,
-            file=corrected(pin, pin.file),
-            files=tuple(corrected(pin, file) for file in pin.files),
+    def corrected(pin: Pin) -> Pin:
+        file, *files = (
+            replace(each, index=node.index_of(pin.name, each)) if each.index else each
+            for each in (pin.file, *pin.files)
         )
-        for pin in solution.pins
-    )
-    return replace(solution, pins=tuple(pins))
+        return replace(pin, file=file, files=tuple(files))
+
+    return replace(solution, pins=tuple(map(corrected, solution.pins)))
 
 
 def reason_of_node(explanation: Explanation, resolver: Resolver, given: CommandInputs) -> str:
