@@ -7,8 +7,6 @@ writer truncates it.
 from __future__ import annotations
 
 import os
-import threading
-from collections import OrderedDict
 from typing import TYPE_CHECKING
 
 from dpip.base.system.files import read_at, remove, shared_descriptor, sync, sync_folder
@@ -22,7 +20,6 @@ if TYPE_CHECKING:
 
 PACK = 256 * 2**20
 """Size in bytes at which a new pack is started."""
-OPEN = 64
 
 
 class Packs:
@@ -30,8 +27,6 @@ class Packs:
 
     def __init__(self, folder: Path, limit: int = PACK) -> None:
         self._folder, self._limit = folder, limit
-        self._open: OrderedDict[int, int] = OrderedDict()
-        self._lock = threading.Lock()
         with store_errors(folder):
             folder.mkdir(parents=True, exist_ok=True)
 
@@ -74,29 +69,13 @@ class Packs:
 
     def read(self, pack: int, at: int, length: int) -> bytes:
         """Return data from a pack. Raises FileNotFoundError if it was deleted."""
-        with self._lock:
-            descriptor = self._open.pop(pack, None)
-            if descriptor is None:
-                descriptor = shared_descriptor(self.path(pack))
-            self._open[pack] = descriptor
-            if len(self._open) > OPEN:
-                os.close(self._open.popitem(last=False)[1])
-            mine = os.dup(descriptor)
+        # A descriptor that stayed open would keep the space of a pack that another process deletes.
+        descriptor = shared_descriptor(self.path(pack))
         try:
-            return read_at(mine, length, at)
+            return read_at(descriptor, length, at)
         finally:
-            os.close(mine)
+            os.close(descriptor)
 
     def drop(self, pack: int) -> None:
         """Delete a pack file. Readers that have it open can continue."""
-        with self._lock:
-            descriptor = self._open.pop(pack, None)
-            if descriptor is not None:
-                os.close(descriptor)
         remove(self.path(pack))
-
-    def close(self) -> None:
-        """Close all files."""
-        with self._lock:
-            while self._open:
-                os.close(self._open.popitem()[1])

@@ -100,9 +100,7 @@ class DiskBlockstore:
             reopened = DiskBlockstore(self.folder, clock=self.clock)
             self._deleted_indexes.append(self.index)
             self.index = reopened.index
-            # The new index numbers its packs and frames from the beginning.
-            reopened.packs.close()
-            self.packs.close()
+            # The new index numbers its frames from the beginning.
             with self._lock:
                 self._cache.clear()
 
@@ -145,7 +143,6 @@ class DiskBlockstore:
         """Close all files. The store cannot be used afterwards."""
         for index in (self.index, *self._deleted_indexes):
             index.close()
-        self.packs.close()
 
     def get(self, cid: CID) -> bytes:
         """Return the verified data of a block, or raise NotFound.
@@ -191,8 +188,7 @@ class DiskBlockstore:
             new = [block for block in blocks if not touch_block(db, block, now)]
             # An archive with two equal files brings the same block twice.
             distinct = {block.cid.multihash: block for block in new}
-            grouped = list(group_blocks(distinct.values()))
-            encoded = [frames.encode(group) for group in grouped]
+            encoded = list(map(frames.encode, group_blocks(distinct.values())))
             places = self.packs.append(db, encoded)
             for frame, place in zip(encoded, places, strict=True):
                 add_frame(db, place, frames.decode(frame), now)
@@ -206,21 +202,18 @@ class DiskBlockstore:
             raise NotFound(f"no block {cid}")
         return row
 
-    def _frame(self, frame: int) -> tuple[int, int, int, int, int, int]:
-        row: tuple[int, int, int, int, int, int] | None = self.index.read_one(
-            "SELECT pack, at, length, data_at, plain, zstd FROM frames WHERE id = ?", frame
-        )
-        if row is None:
-            # Compaction has replaced it since the lookup. For `get` that is like a deleted pack.
-            raise FileNotFoundError(f"frame {frame}")
-        return row
-
     def _read(self, frame: int, start: int, size: int) -> bytes:
         with self._lock:
             cached = self._cache.get(frame)
         if cached is not None:
             return cached[start : start + size]
-        pack, at, length, data_at, plain, zstd = self._frame(frame)
+        row = self.index.read_one(
+            "SELECT pack, at, length, data_at, plain, zstd FROM frames WHERE id = ?", frame
+        )
+        if row is None:
+            # Compaction has replaced it since the lookup. For `get` that is like a deleted pack.
+            raise FileNotFoundError(f"frame {frame}")
+        pack, at, length, data_at, plain, zstd = row
         if not zstd:
             # The frame did not compress, so the block can be read without the rest of it.
             return self.packs.read(pack, at + data_at + start, size)
