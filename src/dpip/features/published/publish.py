@@ -16,7 +16,6 @@ it: a machine that was left running must not undo a later publication on another
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 from dataclasses import dataclass
 from itertools import islice
@@ -179,7 +178,8 @@ class Publisher:
         self._blocks = BufferedBlockstore(self._store)
         steps = iter(changes)
         while True:
-            with self._transaction():
+            self._database.execute("BEGIN IMMEDIATE")
+            with self._database:  # commits, or rolls back
                 if not self._step(steps):
                     return self._finish(now, above, only_changed=only_changed)
 
@@ -267,16 +267,6 @@ class Publisher:
             "UPDATE head SET root=?, sequence=?, record=?", (root.raw, sequence, record.raw)
         )
         return PublishedHead(root, record)
-
-    @contextlib.contextmanager
-    def _transaction(self) -> Iterator[None]:
-        self._database.execute("BEGIN IMMEDIATE")
-        try:
-            yield
-        except BaseException:
-            self._database.execute("ROLLBACK")
-            raise
-        self._database.execute("COMMIT")
 
     def _row(self, query: str) -> tuple[Any, ...]:
         row: tuple[Any, ...] = self._database.execute(query).fetchone()

@@ -11,6 +11,7 @@ the length of its CID, the CID and its size, as varints. Lengths are little-endi
 
 from __future__ import annotations
 
+import re
 import struct
 import threading
 import zlib
@@ -35,7 +36,17 @@ COST = 64
 """Bytes that each block counts in addition to its data, which limits the size of headers."""
 PLAIN, ZSTD = 0, 1
 LEVEL = 9
-_local = threading.local()
+
+
+class _Zstd(threading.local):
+    """Each thread has its own compressor and decompressor: they are not thread-safe."""
+
+    def __init__(self) -> None:
+        self.compressor = zstandard.ZstdCompressor(level=LEVEL)
+        self.decompressor = zstandard.ZstdDecompressor()
+
+
+_zstd = _Zstd()
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +73,7 @@ class Frame:
 def encode(blocks: Sequence[Block]) -> bytes:
     """Return a frame with these blocks, compressed if that makes it smaller."""
     plain = b"".join(block.data for block in blocks)
-    payload = _compressor().compress(plain)
+    payload = _zstd.compressor.compress(plain)
     kind = ZSTD if len(payload) < len(plain) - len(plain) // 1024 else PLAIN
     parts = [bytes([kind])]
     for block in blocks:
@@ -74,17 +85,12 @@ def encode(blocks: Sequence[Block]) -> bytes:
     return b"".join((MAGIC, lengths, header, payload))
 
 
-def decode_lengths(fixed: bytes) -> tuple[int, int, int]:
-    """Return header length, payload length and header CRC. Raises Damaged."""
-    if len(fixed) < FIXED or fixed[:4] != MAGIC:
+def decode(data: bytes | memoryview) -> Frame:
+    """Decode the header of the frame at the start of this data. Raises Damaged."""
+    if len(data) < FIXED or data[:4] != MAGIC:
         raise Damaged("frame not found")
-    header, payload, crc = struct.unpack("<III", fixed[4:FIXED])
-    return header, payload, crc
-
-
-def decode_header(fixed: bytes, header: bytes) -> Frame:
-    """Decode the header of a frame. Raises Damaged."""
-    length, payload, crc = decode_lengths(fixed)
+    length, payload, crc = struct.unpack("<III", data[4:FIXED])
+    header = bytes(data[FIXED : FIXED + length])
     if not header or len(header) != length or zlib.crc32(header) != crc:
         raise Damaged("frame header is damaged")
     cids, sizes, at = [], [], 1
@@ -99,19 +105,13 @@ def decode_header(fixed: bytes, header: bytes) -> Frame:
     return Frame(header[0] == ZSTD, tuple(cids), tuple(sizes), FIXED + length, payload)
 
 
-def decode(start: bytes) -> Frame:
-    """Decode the header of the frame at the start of this data. Raises Damaged."""
-    length = decode_lengths(start[:FIXED])[0]
-    return decode_header(start[:FIXED], start[FIXED : FIXED + length])
-
-
 def decompress(payload: bytes, plain_size: int) -> bytes:
     """Decompress a payload. Raises Damaged."""
     try:
         # zstd uses the size in its own header, so that must be checked first.
         if zstandard.frame_content_size(payload) not in {plain_size, -1}:
             raise Damaged("frame content does not have the size in its header")
-        return _decompressor().decompress(payload, max_output_size=plain_size)
+        return _zstd.decompressor.decompress(payload, max_output_size=plain_size)
     except zstandard.ZstdError as error:
         raise Damaged(f"cannot decompress frame: {error}") from None
 
@@ -121,22 +121,13 @@ def scan(data: memoryview) -> Iterator[tuple[int, Frame]]:
     at = 0
     while at + FIXED <= len(data):
         try:
-            header, payload, _ = decode_lengths(bytes(data[at : at + FIXED]))
-            end = at + FIXED + header + payload
-            blocks(bytes(data[at:end]))
-            yield at, decode(bytes(data[at : at + FIXED + header]))
-            at = end
+            frame = decode(data[at:])
+            blocks(bytes(data[at : at + frame.length]))
+            yield at, frame
+            at += frame.length
         except (Damaged, ContentMismatch):
-            at = _next_magic(data, at + 1)
-
-
-def _next_magic(data: memoryview, at: int) -> int:
-    while at < len(data):
-        found = bytes(data[at : at + 2**20]).find(MAGIC)
-        if found >= 0:
-            return at + found
-        at += 2**20 - len(MAGIC) + 1
-    return len(data)
+            following = re.compile(MAGIC).search(data, at + 1)
+            at = following.start() if following else len(data)
 
 
 def blocks(data: bytes) -> list[Block]:
@@ -150,17 +141,3 @@ def blocks(data: bytes) -> list[Block]:
         found.append(Block(cid, verify(cid, plain[at : at + size])))
         at += size
     return found
-
-
-def _compressor() -> zstandard.ZstdCompressor:
-    if not hasattr(_local, "compressor"):
-        _local.compressor = zstandard.ZstdCompressor(level=LEVEL)
-    made: zstandard.ZstdCompressor = _local.compressor
-    return made
-
-
-def _decompressor() -> zstandard.ZstdDecompressor:
-    if not hasattr(_local, "decompressor"):
-        _local.decompressor = zstandard.ZstdDecompressor()
-    made: zstandard.ZstdDecompressor = _local.decompressor
-    return made

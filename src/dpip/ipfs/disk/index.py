@@ -123,12 +123,8 @@ class BlockIndex:
                 yield self._writer
                 return
             self._writer.execute("BEGIN IMMEDIATE")
-            try:
+            with self._writer:  # commits, or rolls back
                 yield self._writer
-            except BaseException:
-                self._writer.execute("ROLLBACK")
-                raise
-            self._writer.execute("COMMIT")
 
     def close(self) -> None:
         """Close every connection. Other threads may finish their query or transaction.
@@ -191,13 +187,10 @@ def touch_block(db: sqlite3.Connection, block: Block, now: int) -> bool:
     return True
 
 
-def remove_block(db: sqlite3.Connection, multihash: bytes) -> int:
-    """Remove a block from the index; return its size, or 0 if it was missing."""
-    row = db.execute("SELECT frame, size FROM blocks WHERE hash = ?", (multihash,)).fetchone()
-    if row is None:
-        return 0
-    frame, size = row
-    db.execute("DELETE FROM blocks WHERE hash = ?", (multihash,))
-    db.execute("UPDATE frames SET live = live - 1, wanted = wanted - ? WHERE id = ?", (size, frame))
-    db.execute("DELETE FROM frames WHERE id = ? AND live = 0", (frame,))
-    return int(size)
+def remove_block(db: sqlite3.Connection, multihash: bytes) -> None:
+    """Remove a block from the index, if it is there."""
+    removed = db.execute("DELETE FROM blocks WHERE hash = ? RETURNING frame, size", (multihash,))
+    for frame, size in removed.fetchall():
+        change = "UPDATE frames SET live = live - 1, wanted = wanted - ? WHERE id = ?"
+        db.execute(change, (size, frame))
+        db.execute("DELETE FROM frames WHERE id = ? AND live = 0", (frame,))

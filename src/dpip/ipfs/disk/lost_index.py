@@ -13,16 +13,15 @@ from dpip.base.system.databases import rename_damaged
 
 from ..cid import CID, RAW
 from ..errors import IpfsError
-from ..unixfs import nodes
+from ..unixfs import files
 from ..unixfs.importer import Leaf
 from . import frames
 from .archives import record, record_leaves, view
-from .index import add_frame as record_frame
+from .index import add_frame
 from .journal import Added, Line, Pinned, Removed, Unpinned
 from .store import INDEX, REBUILT_INDEX, DiskBlockstore
 
 if TYPE_CHECKING:
-    import sqlite3
     from collections.abc import Callable, Iterable
     from pathlib import Path
 
@@ -37,8 +36,11 @@ def reindex(folder: Path, clock: Callable[[], float]) -> DiskBlockstore:
         (folder / f"{REBUILT_INDEX}{suffix}").unlink(missing_ok=True)
     with closing(DiskBlockstore(folder, clock=clock, reindexing=True)) as store:
         for pack in store.packs.on_disk():
+            path = store.packs.path(pack)
             with store.index.write() as db:
-                _read_pack(store, db, pack)
+                db.execute("INSERT INTO packs VALUES (?, ?)", (pack, path.stat().st_size))
+                for at, frame in frames.scan(view(path)):
+                    add_frame(db, (pack, at), frame, int(clock()))
         with store.index.write() as db:
             db.execute(_COUNT)
             db.execute("DELETE FROM frames WHERE live = 0")
@@ -52,13 +54,6 @@ _COUNT = """
     UPDATE frames SET (live, wanted) =
       (SELECT COUNT(*), COALESCE(SUM(size), 0) FROM blocks WHERE frame = frames.id)
 """
-
-
-def _read_pack(store: DiskBlockstore, db: sqlite3.Connection, pack: int) -> None:
-    path = store.packs.path(pack)
-    db.execute("INSERT INTO packs VALUES (?, ?)", (pack, path.stat().st_size))
-    for at, frame in frames.scan(view(path)):
-        record_frame(db, (pack, at), frame, int(store.clock()))
 
 
 def _replay(store: DiskBlockstore) -> None:
@@ -98,14 +93,10 @@ def _state(lines: Iterable[Line]) -> tuple[list[Added], list[Pinned]]:
 
 def _leaves(store: DiskBlockstore, root: CID, size: int) -> list[Leaf]:
     """Return the leaves of a published file."""
-    leaves, at, stack = [], 0, [(root, size)]
-    while stack:
-        cid, length = stack.pop()
-        if cid.codec == RAW:
-            leaves.append(Leaf(cid, at, length))
-            at += length
-            continue
-        entry = nodes.read(cid, store.get(cid))
-        below = zip((link.cid for link in entry.links), entry.data.blocksizes, strict=True)
-        stack += reversed(list(below))
+    if root.codec == RAW:
+        return [Leaf(root, 0, size)]
+    leaves, at = [], 0
+    for extent in files.extents(store, root):
+        leaves.append(Leaf(extent.cid, at, extent.length))
+        at += extent.length
     return leaves
