@@ -136,7 +136,7 @@ def zip_ratio(releases: list[Release]) -> float:
 
     def pieces(release: Release) -> Iterator[memoryview | bytes]:
         data = memoryview(release.path.read_bytes())
-        for leaf in recipe.publish(data).file.leaves:
+        for leaf in recipe.publish(data)[0].leaves:
             yield data[leaf.offset : leaf.offset + leaf.length]
 
     return _unique(releases, pieces)

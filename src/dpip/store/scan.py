@@ -15,7 +15,8 @@ from dpip.ipfs.errors import Unavailable
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from dpip.ipfs.disk import Archives, Expected
+    from dpip.ipfs.archive import StoredArchive
+    from dpip.ipfs.disk import Archive, Archives
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.databases import Databases
@@ -107,10 +108,19 @@ class Scan:
         elif self._catalog.read("PRAGMA quick_check(1)") != [("ok",)]:
             yield FileFinding("damaged-catalog", name, "stop the node and delete it; it is rebuilt")
 
-    def _check(self, archive: Expected, *, is_recorded: bool = True) -> None:
+    def _check(
+        self, archive: ArchiveRecord | Archive | StoredArchive, *, is_recorded: bool = True
+    ) -> None:
         deep, sha256 = self._deep, archive.sha256
         try:
-            found = check_archive(self._contents, archive, deep=deep, repair=self._repair)
+            found = check_archive(
+                self._contents,
+                sha256,
+                archive.filename,
+                archive.size,
+                deep=deep,
+                repair=self._repair,
+            )
         except Unavailable as error:
             self._report.problems.append(f"{archive.filename}: cannot be rebuilt here: {error}")
             return

@@ -11,7 +11,7 @@ After damage: `check_blocks` and `check_archive` find it, and `reindex` makes a 
 from .archives import PIN, Archive, Archives
 from .compaction import compact
 from .findings import FileFinding
-from .fsck import LOST, Expected, check_archive, check_blocks
+from .fsck import LOST, check_archive, check_blocks
 from .garbage import GRACE, CollectionResult, collect
 from .leaves import ArchiveBlockstore, RestrictedBlockstore
 from .lost_index import reindex
@@ -33,7 +33,6 @@ __all__ = [
     "Batch",
     "CollectionResult",
     "DiskBlockstore",
-    "Expected",
     "FileFinding",
     "Pins",
     "RestrictedBlockstore",

@@ -50,7 +50,6 @@ if TYPE_CHECKING:
 
     from ..archive.store import ArchiveStore, StoredArchive
     from ..recipes.encoders import Search
-    from ..recipes.recipe import Published
     from ..unixfs.importer import Leaf
     from .store import DiskBlockstore
 
@@ -249,17 +248,18 @@ class Archives:
                 pass
             finally:
                 # Also after an error: the other thread reads `source`, which is about to be closed.
-                file = publishing.result()
+                file, profile = publishing.result()
             # Only the inner nodes. The leaves stay in the complete file, see `record_leaves`.
-            for node in file.file.nodes:
+            for node in file.nodes:
                 batch.add(node)
         # The batch is on disk by now, so the record never refers to blocks that a crash has lost.
         with self.store.index.write() as db:
             proved.write(db)
-            line = _line(whole, file, recipe)
+            cids = str(file.cid), str(profile.cid), None if recipe is None else str(recipe)
+            line = Added(whole.sha256, whole.filename, file.size, *cids)
             self.store.journal.write(line)
             number = record(db, line, int(self.store.clock()))
-            record_leaves(db, number, file.file.leaves)
+            record_leaves(db, number, file.leaves)
         found = self.find(whole.sha256)
         if found is None:
             raise NotFound(f"{whole.filename} was removed while it came in")
@@ -285,12 +285,6 @@ def _archive(row: tuple[int, bytes, str, int, bytes, bytes, bytes | None, int]) 
     number, sha256, filename, size, root, profile, recipe, used = row
     recipe_cid = None if recipe is None else CID(recipe)
     return Archive(number, sha256.hex(), filename, size, CID(root), CID(profile), recipe_cid, used)
-
-
-def _line(whole: StoredArchive, file: Published, recipe: CID | None) -> Added:
-    recipe_cid = None if recipe is None else str(recipe)
-    root, profile = str(file.file.cid), str(file.profile.cid)
-    return Added(whole.sha256, whole.filename, file.file.size, root, profile, recipe_cid)
 
 
 def record(db: sqlite3.Connection, line: Added, now: int) -> int:

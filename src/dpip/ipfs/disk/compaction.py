@@ -28,6 +28,13 @@ DEAD = 0.25
 STEP = 4 * 2**20
 SPARE = 2**20
 """Disk space that must stay free, in bytes."""
+_DUE = (
+    "SELECT packs.id, packs.size,"
+    " COALESCE(SUM(length * (wanted + 1.0) / (plain + 1.0)), 0.0) AS used"
+    " FROM packs LEFT JOIN frames ON frames.pack = packs.id GROUP BY packs.id"
+    " HAVING packs.size = 0 OR used <= ? * packs.size ORDER BY used"
+)
+"""Number, size and approximate used bytes of the packs of which at most a given share is used."""
 
 
 @dataclass(slots=True)
@@ -52,11 +59,7 @@ def compact(
     estimated bytes to copy, and those copied.
     """
     result = CompactionResult()
-    due = [
-        (pack, size, live)
-        for pack, size, live in _packs(store)
-        if not size or live <= (1 - dead) * size
-    ]
+    due = store.index.read(_DUE, 1 - dead)
     total, copied = round(sum(live for _, _, live in due)), 0
     for pack, size, live in due:
         if live and shutil.disk_usage(store.folder).free < live + SPARE:
@@ -76,24 +79,6 @@ def compact(
     return result
 
 
-def _packs(store: DiskBlockstore) -> list[tuple[int, int, float]]:
-    """Return the number, size and approximate used bytes of each pack."""
-    return store.index.read(
-        "SELECT packs.id, packs.size,"
-        " COALESCE(SUM(length * (wanted + 1.0) / (plain + 1.0)), 0.0)"
-        " FROM packs LEFT JOIN frames ON frames.pack = packs.id GROUP BY packs.id ORDER BY 3"
-    )
-
-
-@dataclass(frozen=True, slots=True)
-class _Moving:
-    """A frame to be written: unchanged if `frame` is its ID, otherwise new."""
-
-    data: bytes
-    frame: int | None
-    touched: int
-
-
 def _move(store: DiskBlockstore, pack: int) -> int | None:
     """Copy the next frames out of a pack; return the bytes written, or None at the end."""
     with store.index.write() as db:
@@ -107,32 +92,26 @@ def _move(store: DiskBlockstore, pack: int) -> int | None:
         (last,) = db.execute("SELECT MAX(id) FROM packs").fetchone()
         if last == pack:
             db.execute("INSERT INTO packs (size) VALUES (0)")
-        moving: list[_Moving] = []
-        for row in rows:
-            moving += _rewritten(store, db, pack, row)
-            if sum(len(one.data) for one in moving) >= STEP:
-                break
-        places = store.packs.append(db, [one.data for one in moving])
-        for one, place in zip(moving, places, strict=True):
-            if one.frame is None:
-                add_frame(db, place, frames.decode(one.data), one.touched)
+        written = 0
+        # Each frame to write, its ID if it is unchanged, and the time of its last write.
+        moving: list[tuple[bytes, int | None, int]] = []
+        for number, at, length, plain, wanted, touched in rows:
+            old = store.packs.read(pack, at, length)
+            blocks = _used_blocks(db, number, old) if wanted < plain else None
+            if blocks is None:
+                moving.append((old, number, touched))
             else:
-                where = (*place, one.frame)
-                db.execute("UPDATE frames SET pack = ?, at = ? WHERE id = ?", where)
-        return sum(len(one.data) for one in moving)
-
-
-def _rewritten(
-    store: DiskBlockstore, db: sqlite3.Connection, pack: int, row: tuple[int, ...]
-) -> list[_Moving]:
-    """Return the frame unchanged, or new frames with the blocks that are still used."""
-    number, at, length, plain, wanted, touched = row
-    old = store.packs.read(pack, at, length)
-    blocks = _used_blocks(db, number, old) if wanted < plain else None
-    if blocks is None:
-        return [_Moving(old, number, touched)]
-    db.execute("DELETE FROM frames WHERE id = ?", (number,))
-    return [_Moving(frames.encode(group), None, touched) for group in group_blocks(blocks)]
+                db.execute("DELETE FROM frames WHERE id = ?", (number,))
+                moving += [(frames.encode(group), None, touched) for group in group_blocks(blocks)]
+            if (written := sum(len(data) for data, *_ in moving)) >= STEP:
+                break
+        places = store.packs.append(db, [data for data, *_ in moving])
+        for (data, number, touched), place in zip(moving, places, strict=True):
+            if number is None:
+                add_frame(db, place, frames.decode(data), touched)
+            else:
+                db.execute("UPDATE frames SET pack = ?, at = ? WHERE id = ?", (*place, number))
+        return written
 
 
 def _used_blocks(db: sqlite3.Connection, number: int, data: bytes) -> list[Block] | None:

@@ -7,9 +7,9 @@ to nothing are deleted.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
-from ..errors import IpfsError, NotFound, Unavailable
+from ..errors import IpfsError, Unavailable
 from ..recipes.exporter import rebuild
 from ..unixfs.dag import children
 from . import frames
@@ -29,22 +29,6 @@ LOST = "lost-archive"
 """Kind of the finding about an archive of which the store has no intact copy."""
 
 
-class Expected(Protocol):
-    """What an archive should be."""
-
-    @property
-    def sha256(self) -> str:
-        """Its hash, in hex."""
-
-    @property
-    def filename(self) -> str:
-        """Its name."""
-
-    @property
-    def size(self) -> int:
-        """Its size in bytes."""
-
-
 def check_blocks(
     archives: Archives,
     *,
@@ -58,16 +42,21 @@ def check_blocks(
 
 
 def check_archive(
-    archives: Archives, expected: Expected, *, deep: bool = True, repair: bool = False
+    archives: Archives,
+    sha256: str,
+    name: str,
+    size: int,
+    *,
+    deep: bool = True,
+    repair: bool = False,
 ) -> FileFinding | None:
     """Check an archive's size; if `deep`, also hash its complete file and rebuild its recipe.
 
     Raises Unavailable if this machine cannot rebuild the only copy.
     """
-    sha256, name = expected.sha256, expected.filename
     whole, archive = archives.files.find(sha256, name), archives.find(sha256)
     actual = None if whole is None else whole.hash_if_present() if deep else sha256
-    is_intact = whole is not None and (actual, whole.size) == (sha256, expected.size)
+    is_intact = whole is not None and (actual, whole.size) == (sha256, size)
     is_damaged = actual is not None and not is_intact
     if is_damaged and repair:
         archives.files.delete(sha256)
@@ -118,8 +107,9 @@ def _frame(
         damaged = "pack is missing"
     except IpfsError as error:
         damaged = str(error)
-    if damaged and _moved(store, number, place):
-        return
+    where = "SELECT pack, at, length FROM frames WHERE id = ?"
+    if damaged and store.index.read_one(where, number) != place:
+        return  # compaction has moved it during the check
     rows = store.index.read("SELECT hash, size FROM blocks WHERE frame = ?", number)
     bad = [multihash for multihash, size in rows if found.get(multihash) != size]
     if not bad:
@@ -130,12 +120,6 @@ def _frame(
                 remove_block(db, multihash)
     detail = f"{len(bad)} blocks in frame {number}: {damaged or 'missing'}"
     yield FileFinding("damaged-blocks", store.packs.path(place[0]).name, detail, repaired=repair)
-
-
-def _moved(store: DiskBlockstore, number: int, place: tuple[int, int, int]) -> bool:
-    """Return whether compaction moved the frame during the check."""
-    now = store.index.read_one("SELECT pack, at, length FROM frames WHERE id = ?", number)
-    return bool(now != place)
 
 
 def _stray_packs(store: DiskBlockstore, *, repair: bool) -> Iterator[FileFinding]:
@@ -178,7 +162,7 @@ def _missing_block(store: DiskBlockstore, root: CID, *, leaves: bool) -> CID | N
             continue
         try:
             stack += children(cid, store.get(cid))
-        except (NotFound, IpfsError):
+        except IpfsError:
             return cid
     return None
 

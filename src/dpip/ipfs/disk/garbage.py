@@ -25,15 +25,13 @@ from typing import TYPE_CHECKING
 from ..cid import CID, DAG_CBOR, DAG_PB
 from ..errors import InvalidBlock, NotFound
 from ..unixfs.dag import children
-from .index import remove_block as forget_block
+from .index import remove_block
 from .pins import PARTIAL
 
 if TYPE_CHECKING:
-    import sqlite3
     from collections.abc import Callable, Collection, Iterator
 
     from .archives import Archive, Archives
-    from .index import BlockIndex
     from .store import DiskBlockstore
 
 
@@ -41,6 +39,10 @@ GRACE = 3600.0
 """Seconds for which a new block is kept without a pin: the time that an import may take."""
 STEP = 2000
 """Number of blocks that one write transaction checks."""
+_NEXT_BLOCKS = (
+    "SELECT hash, blocks.size, touched FROM blocks JOIN frames ON frames.id = frame"
+    " WHERE hash > ? ORDER BY hash LIMIT ?"
+)
 
 
 @dataclass(slots=True)
@@ -85,13 +87,6 @@ def collect(
     cutoff = int(store.clock() - grace)
     settled_cutoff = int(store.clock() - settled_grace)
 
-    def is_young(multihash: bytes, touched: int) -> bool:
-        if multihash in settled:
-            # The size limit has just removed the archive that had this block. If the block stayed
-            # for the whole of `grace`, a store that fills quickly would stay over its limit.
-            return touched > settled_cutoff
-        return touched > cutoff
-
     marks = ReachableBlocks(store, released=released)
     marks.update(progress)
     for archive in _unreached(archives, marks, cutoff, progress):
@@ -101,14 +96,27 @@ def collect(
         if not dry_run:
             remove_unpinned(archives, archive, marks, forget)
     # Many short transactions, because all other writers wait while one is open.
-    last: bytes | None = b""
-    total = store.count()
-    while last is not None:
+    last, total = b"", store.count()
+    while True:
         progress(total, min(total, result.kept + result.young + result.blocks), "blocks")
         with store.index.write() as db:
             # Inside the transaction: no pin can be added between this and the deletions.
             marks.update()
-            last = _step(db, marks, is_young, last, result=result, dry_run=dry_run)
+            if not (rows := db.execute(_NEXT_BLOCKS, (last, STEP)).fetchall()):
+                break
+            for multihash, size, touched in rows:
+                if multihash in marks.seen or multihash in marks.partial:
+                    result.kept += 1
+                # The size limit has just removed the archive that had a settled block. If it stayed
+                # for the whole of `grace`, a store that fills quickly would stay over its limit.
+                elif touched > (settled_cutoff if multihash in settled else cutoff):
+                    result.young += 1
+                else:
+                    result.blocks += 1
+                    result.size += size
+                    if not dry_run:
+                        remove_block(db, multihash)
+            last = rows[-1][0]
     result.missing = len(marks.missing)
     return result
 
@@ -152,34 +160,6 @@ def remove_unpinned(
     return archives.remove(archive.sha256, only_if=is_removable)
 
 
-def _step(
-    db: sqlite3.Connection,
-    marks: ReachableBlocks,
-    is_young: Callable[[bytes, int], bool],
-    last: bytes,
-    *,
-    result: CollectionResult,
-    dry_run: bool,
-) -> bytes | None:
-    """Sweep the next blocks after `last`; return the last one, or None at the end."""
-    rows = db.execute(
-        "SELECT hash, blocks.size, touched FROM blocks JOIN frames ON frames.id = frame"
-        " WHERE hash > ? ORDER BY hash LIMIT ?",
-        (last, STEP),
-    ).fetchall()
-    for multihash, size, touched in rows:
-        if multihash in marks.seen or multihash in marks.partial:
-            result.kept += 1
-        elif is_young(multihash, touched):
-            result.young += 1
-        else:
-            result.blocks += 1
-            result.size += size
-            if not dry_run:
-                forget_block(db, multihash)
-    return rows[-1][0] if rows else None
-
-
 NODES = frozenset({DAG_PB, DAG_CBOR})
 
 
@@ -209,7 +189,7 @@ class ReachableBlocks:
         index = self._store.index
         # Each step of a sweep calls this, and there can be millions of pins. The counter is read
         # before them, so a pin that is added in between makes the next call look again.
-        added = count_added_pins(index)
+        (added,) = index.read_one("SELECT changes FROM pinned")
         if added == self._added_pins:
             return
         pins = index.read("SELECT cid, name FROM pins")
@@ -275,8 +255,3 @@ class ReachableBlocks:
             raw,
         )
         return [CID(one) for (one,) in rows if one is not None]
-
-
-def count_added_pins(index: BlockIndex) -> int:
-    """Return how many pins have ever been added."""
-    return int(index.read_one("SELECT changes FROM pinned")[0])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import MutableMapping
 from typing import TYPE_CHECKING
 
 from ..errors import IpfsError
@@ -11,14 +10,13 @@ from ..recipes import encoders, exporter
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Iterator
 
     from ..cid import CID
     from .index import BlockIndex
     from .store import DiskBlockstore
 
 
-class Proved(MutableMapping[bytes, str]):
+class Proved:
     """Cache of the encoder that reproduces each compressed stream, for `take_apart`.
 
     New entries are kept in memory until `write`. If an encoder changes later, this is noticed when
@@ -29,30 +27,17 @@ class Proved(MutableMapping[bytes, str]):
         self._index = index
         self._new: dict[bytes, str] = {}
 
-    def __getitem__(self, key: bytes) -> str:
-        if key in self._new:
-            return self._new[key]
+    def get(self, key: bytes, /) -> str | None:
+        """Return the name of the encoder for a stream, if it is known."""
         row = self._index.read_one("SELECT encoder FROM proved WHERE key = ?", key)
-        if row is None:
-            raise KeyError(key)
-        return str(row[0])
+        return self._new.get(key) if row is None else row[0]
 
-    def __setitem__(self, key: bytes, encoder: str) -> None:
+    def __setitem__(self, key: bytes, encoder: str, /) -> None:
         self._new[key] = encoder
-
-    def __delitem__(self, key: bytes) -> None:
-        del self._new[key]
-
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(self._new)
-
-    def __len__(self) -> int:
-        return len(self._new)
 
     def write(self, db: sqlite3.Connection) -> None:
         """Write new entries to the index."""
-        rows = self._new.items()
-        db.executemany("INSERT OR REPLACE INTO proved VALUES (?, ?)", rows)
+        db.executemany("INSERT OR REPLACE INTO proved VALUES (?, ?)", self._new.items())
 
 
 def can_rebuild(store: DiskBlockstore, sha256: str, recipe: CID) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import zlib
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from ..archive import gzips, tars, zips
 from ..archive.inflate import Budget, inflate
@@ -23,12 +23,19 @@ from .encoders import Search
 from .parallel import in_order, threads
 
 if TYPE_CHECKING:
-    from collections.abc import MutableMapping
-
     from ..blockstore import Block, Sink
     from ..cid import CID
     from ..unixfs.importer import UnixfsFile
     from .content import Tree
+
+
+class KnownEncoders(Protocol):
+    """The names of encoders, by a hash of content and stream. A dictionary will do."""
+
+    def get(self, key: bytes, /) -> str | None:
+        """Return the name, if it is known."""
+
+    def __setitem__(self, key: bytes, encoder: str, /) -> None: ...
 
 
 @dataclass(slots=True)
@@ -48,7 +55,7 @@ def take_apart(
     sink: Sink,
     *,
     search: Search | None = None,
-    proved: MutableMapping[bytes, str] | None = None,
+    proved: KnownEncoders | None = None,
 ) -> CID:
     """Store the contents of an archive in `sink` and return the CID of its recipe.
 
@@ -66,9 +73,7 @@ def take_apart(
 
 
 class _Import:
-    def __init__(
-        self, data: memoryview, sink: Sink, search: Search, proved: MutableMapping[bytes, str]
-    ) -> None:
+    def __init__(self, data: memoryview, sink: Sink, search: Search, proved: KnownEncoders) -> None:
         self._data, self._sink, self._search, self._proved = data, sink, search, proved
         self._budget = Budget.of_archive(len(data))
         self._encoders: list[str] = []

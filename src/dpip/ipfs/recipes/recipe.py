@@ -11,7 +11,7 @@ Everything is plain UnixFS, so any IPFS client can list, download and pin it.
 from __future__ import annotations
 
 import itertools
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -55,7 +55,7 @@ class RecipeInfo:
 
 def encode(about: RecipeInfo) -> bytes:
     """Encode `about.json`."""
-    return msgspec.json.format(msgspec.json.encode(asdict(about)), indent=1) + b"\n"
+    return msgspec.json.format(msgspec.json.encode(about), indent=1) + b"\n"
 
 
 def decode(text: bytes) -> RecipeInfo:
@@ -81,19 +81,14 @@ LEAF = 2**20
 SMALL = 2**10
 
 
-@dataclass(frozen=True, slots=True)
-class Published:
-    """The published file, and the one that `ipfs add` creates, which is often the same."""
+def publish(data: zips.Sliceable) -> tuple[UnixfsFile, UnixfsFile]:
+    """Return the published file, and the one that `ipfs add` creates, which is often the same.
 
-    file: UnixfsFile
-    profile: UnixfsFile
-
-
-def publish(data: zips.Sliceable) -> Published:
-    """Return the two UnixFS files for an archive. Nothing is stored."""
+    Nothing is stored.
+    """
     profile = file_of(_leaves(data, (0, len(data))))
     edges = _edges(data)
-    return Published(file_of(_leaves(data, edges)) if len(edges) > 2 else profile, profile)
+    return (file_of(_leaves(data, edges)) if len(edges) > 2 else profile), profile
 
 
 def _edges(data: zips.Sliceable) -> tuple[int, ...]:
