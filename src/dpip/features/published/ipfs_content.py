@@ -11,30 +11,21 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from dpip.home import Home
-from dpip.ipfs.disk import ArchiveBlockstore, Pins
+from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.ipns import DiskRecords, Keystore
 from dpip.store import content_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
 
 
-class Content(ArchiveBlockstore):
-    """All blocks of a home, including those inside archives, and its pins."""
-
-    def __init__(self, archives: Archives) -> None:
-        super().__init__(archives)
-        self.pins = Pins(archives.store)
-
-
 @contextmanager
-def opened(settings: Settings) -> Iterator[Content]:
-    """Open the content of a home. Errors of the store are raised as DpipError."""
+def opened(settings: Settings) -> Iterator[ArchiveBlockstore]:
+    """Open all blocks of a home, also those inside archives. Errors are raised as DpipError."""
     with content_store.opened(settings.home) as archives:
-        yield Content(archives)
+        yield ArchiveBlockstore(archives)
 
 
 def records(settings: Settings) -> DiskRecords:

@@ -25,7 +25,7 @@ from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.features.published.snapshot import FILE_LIST
 from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE, put_file
 from dpip.ipfs import CID, DAG_PB, Block, MemoryBlockstore, ObservedBlockstore, inline, unixfs
-from dpip.ipfs.disk import PARTIAL, Batch, Pins
+from dpip.ipfs.disk import PARTIAL, Batch
 from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwritable
 from dpip.ipfs.unixfs import Kind, named_links
 from dpip.simple.codecs import decode_json_page
@@ -68,7 +68,7 @@ class Keeper:
         self._label = label
         self._local = local
         self._archives = local.archives
-        self._pins = Pins(local.archives.store)
+        self._pins = local.archives.pins
         self._network = network
         self._add_archives = add_archives
         self.blocks: Blockstore = ObservedBlockstore(source, self._store)
@@ -198,7 +198,7 @@ class Keeper:
 def release(archives: Archives, label: str, *, only_whole: bool = False) -> None:
     """Leave what is kept of an index to garbage collection."""
     for prefix in (WHOLE,) if only_whole else (WHOLE, PARTIAL, IMPORTED):
-        Pins(archives.store).clear(prefix + label)
+        archives.pins.clear(prefix + label)
 
 
 def fetch_dag(

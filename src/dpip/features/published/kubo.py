@@ -27,7 +27,7 @@ from dpip.features.published.ipfs_content import keys, records
 from dpip.features.published.keep import WHOLE
 from dpip.home import Home
 from dpip.ipfs import RAW, FailoverBlockstore, inline, unixfs
-from dpip.ipfs.disk import PARTIAL, PIN, ArchiveBlockstore, Pins
+from dpip.ipfs.disk import PARTIAL, PIN, ArchiveBlockstore
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
 from dpip.ipfs.ipns import SELF, parse_name
 from dpip.ipfs.kubo import Holdings, Kubo, KuboBlockstore, KuboEngine, NameFollower
@@ -182,7 +182,7 @@ class KuboConnection:
         content = _PublicContent(self._databases, self._archives, self._sharing.is_restricted())
         pins: list[CID] = []
         indexes: dict[str, list[CID]] = {}
-        for pin in Pins(self._archives.store):
+        for pin in self._archives.pins:
             if pin.name == PIN or pin.name.endswith(UNFINISHED):
                 continue
             if pin.name.startswith(PARTIAL):

@@ -27,7 +27,6 @@ from dpip.features.published.indexes import PUBLISHED, UNFINISHED
 from dpip.features.published.publish import Publisher, project_change
 from dpip.home import Home
 from dpip.ipfs import ipns
-from dpip.ipfs.disk import Pins
 from dpip.ipfs.errors import NotFound
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
@@ -76,7 +75,7 @@ def publish(
     name, records, now = key.name.encode("k"), ipfs_content.records(settings), clock()
 
     def pin(root: CID) -> None:
-        Pins(archives.store).add(root, PUBLISHED + name + UNFINISHED)
+        archives.pins.add(root, PUBLISHED + name + UNFINISHED)
 
     with (
         Databases(settings.home) as databases,
@@ -85,7 +84,7 @@ def publish(
     ):
         if lifetime is not None:
             publisher.lifetime = lifetime
-        pins, known = Pins(archives.store), 0
+        pins, known = archives.pins, 0
         with contextlib.suppress(NotFound):
             known = records.get(key.name).sequence
         head = publisher.publish(

@@ -15,6 +15,7 @@ from dpip.features.published.refresh_heads import refresh, with_key
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import IndexUnavailable
 from dpip.ipfs import FailoverBlockstore, unixfs
+from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable
 from dpip.ipfs.gateway import ContentPath, ContentSource, resolve_names
 from dpip.ipfs.ipns import DnsLinks
@@ -70,7 +71,7 @@ def fetch(
     settings: Settings, archives: Archives, address: str, progress: Callable[[int, int], object]
 ) -> CID:
     """Store all content at an address, and return its CID. Raises IndexUnavailable and NoHead."""
-    local = ipfs_content.Content(archives)
+    local = ArchiveBlockstore(archives)
     with fetch_errors(address.partition("@")[0]), open_network(settings, address) as network:
         store = local if network is None else FailoverBlockstore([local, network])
         root = resolve(settings, store, address)

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 from dpip.features.published import tree
 from dpip.features.published.publish import tsize
 from dpip.ipfs import RAW, BufferedBlockstore, FailoverBlockstore, MemoryBlockstore, car, unixfs
-from dpip.ipfs.disk import ArchiveBlockstore, Pins
+from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.unixfs import Directory, walk
 from dpip.simple.archive_metadata import read_metadata, requires_python
@@ -89,7 +89,7 @@ def make_snapshot(
     buffered, memory = BufferedBlockstore(archives.store), MemoryBlockstore()
     root = _write_index(buffered, archives, public)
     buffered.flush()
-    Pins(archives.store).add(root, PIN)
+    archives.pins.add(root, PIN)
     private_root = _write_index(memory, archives, private) if private else None
     return Snapshot(root, private_root, FailoverBlockstore([ArchiveBlockstore(archives), memory]))
 

@@ -29,7 +29,6 @@ from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.home import disk_errors
 from dpip.ipfs import car, unixfs
 from dpip.ipfs.archive import is_sha256
-from dpip.ipfs.disk import Pins
 from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
 from dpip.ipfs.unixfs import walk
 from dpip.simple.archive_metadata import read_metadata
@@ -281,4 +280,4 @@ def store_index(
         done += each.file.size
     # The pages, and the blocks of archives that another program has chunked in its own way.
     archives.store.put(walk(index.blocks, index.root, stored))
-    Pins(archives.store).add(index.root, f"{IMPORTED}{index.root}")
+    archives.pins.add(index.root, f"{IMPORTED}{index.root}")

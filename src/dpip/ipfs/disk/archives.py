@@ -85,6 +85,7 @@ class Archives:
 
     def __init__(self, store: DiskBlockstore, files: ArchiveStore | None = None) -> None:
         self.store = store
+        self.pins = Pins(store)
         self._rebuild_locks = tuple(threading.Lock() for _ in range(64))
         """The hash of an archive chooses one, so that their number does not grow with the store."""
         with store_errors(store.folder):
@@ -152,7 +153,7 @@ class Archives:
                 raise NotFound(f"{file.filename} is gone: {error.strerror}") from None
         # Also for a known archive: an earlier call may have been killed just before this line.
         # Until here, only their age protects the new blocks from garbage collection.
-        Pins(self.store).add(archive.root, PIN)
+        self.pins.add(archive.root, PIN)
         return archive
 
     def open(self, sha256: str) -> StoredArchive:
@@ -198,7 +199,7 @@ class Archives:
                 return False
             db.execute("DELETE FROM leaves WHERE archive = ?", (archive.id,))
             db.execute("DELETE FROM archives WHERE id = ?", (archive.id,))
-            Pins(self.store).remove(archive.root, PIN)
+            self.pins.remove(archive.root, PIN)
             self.store.journal.write(Removed(sha256))
         self.files.delete(sha256)
         return True

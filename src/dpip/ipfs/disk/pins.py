@@ -33,48 +33,47 @@ class Pins:
     """The pins of a store. All pins are recursive."""
 
     def __init__(self, store: DiskBlockstore) -> None:
-        self._index, self._journal = store.index, store.journal
+        self._store = store
 
     def add(self, cid: CID, name: str = "") -> None:
         """Pin `cid` and everything below it. Adding a pin again has no effect."""
-        with self._index.write() as db:
+        with self._store.index.write() as db:
             added = db.execute("INSERT OR IGNORE INTO pins VALUES (?, ?)", (cid.raw, name))
             if added.rowcount:
-                self._journal.write(Pinned(str(cid), name))
+                self._store.journal.write(Pinned(str(cid), name))
 
     def remove(self, cid: CID, name: str | None = None) -> bool:
         """Remove the pin with this name, or all pins of `cid`. Return whether there was one."""
-        named = "" if name is None else " AND name = ?"
-        values = (cid.raw,) if name is None else (cid.raw, name)
-        with self._index.write() as db:
-            gone = db.execute(f"DELETE FROM pins WHERE cid = ?{named}", values)
+        with self._store.index.write() as db:
+            query = "DELETE FROM pins WHERE cid = ? AND name = ifnull(?, name)"
+            gone = db.execute(query, (cid.raw, name))
             if gone.rowcount:
-                self._journal.write(Unpinned(str(cid), name))
+                self._store.journal.write(Unpinned(str(cid), name))
             return gone.rowcount > 0
 
     def replace(self, name: str, cid: CID) -> None:
         """Pin `cid` under `name`, and remove other roots with this name, in one transaction."""
-        with self._index.write() as db:
+        with self._store.index.write() as db:
             db.execute(_DROP_NAMED, (name,))
             db.execute("INSERT INTO pins VALUES (?, ?)", (cid.raw, name))
-            self._journal.write(Unpinned(None, name), Pinned(str(cid), name))
+            self._store.journal.write(Unpinned(None, name), Pinned(str(cid), name))
 
     def clear(self, name: str) -> None:
         """Remove all pins with a name."""
-        with self._index.write() as db:
+        with self._store.index.write() as db:
             if db.execute(_DROP_NAMED, (name,)).rowcount:
-                self._journal.write(Unpinned(None, name))
+                self._store.journal.write(Unpinned(None, name))
 
     def named(self, name: str) -> list[CID]:
         """Return the roots that are pinned under a name, which is not that of automatic pins."""
         query = "SELECT cid FROM pins WHERE name = ? AND name <> 'archive' ORDER BY cid"
-        return [CID(raw) for (raw,) in self._index.read(query, name)]
+        return [CID(raw) for (raw,) in self._store.index.read(query, name)]
 
     def names_of(self, cid: CID) -> set[str]:
         """Return the names under which a root is pinned."""
-        rows = self._index.read("SELECT name FROM pins WHERE cid = ?", cid.raw)
+        rows = self._store.index.read("SELECT name FROM pins WHERE cid = ?", cid.raw)
         return {name for (name,) in rows}
 
     def __iter__(self) -> Iterator[ContentPin]:
-        rows = self._index.read("SELECT cid, name FROM pins ORDER BY name, cid")
+        rows = self._store.index.read("SELECT cid, name FROM pins ORDER BY name, cid")
         return (ContentPin(CID(raw), name) for raw, name in rows)

@@ -402,8 +402,8 @@ def _remove(config: Settings, args: argparse.Namespace) -> None:
     was_used = any(map(gone.is_same, following.followed(config)))
     if was_used:
         following.unfollow(config, gone)
-    with ipfs_content.opened(config) as content:
-        was_made = content.pins.remove(CID.parse(gone.root), PIN)
+    with opened(config.home) as archives:
+        was_made = archives.pins.remove(CID.parse(gone.root), PIN)
     if was_made:
         kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this home")
     if was_used or was_made:
@@ -479,7 +479,7 @@ def _list(config: Settings, args: argparse.Namespace) -> None:
     used = {one.root: one for one in following.followed(config) if one.root}
     answer, rows = [], []
     with ipfs_content.opened(config) as content:
-        made = [str(root) for root in content.pins.named(PIN)]
+        made = [str(root) for root in content.archives.pins.named(PIN)]
         for root in dict.fromkeys([*used, *made]):
             files = None
             # Of a snapshot that is used by its CID, the home may have only what was installed.

@@ -55,7 +55,7 @@ def run(args: argparse.Namespace) -> int:
                     done += len(piece)
                     progress.show(total, done, path.name)
                 file = hasher.finish()
-            content.pins.add(file.cid)
+            content.archives.pins.add(file.cid)
             value = {"Name": path.name, "Hash": str(file.cid), "Size": str(file.tsize)}
             text = str(file.cid) if args.quiet else f"added {file.cid} {path.name}"
             print_value(args, value, text)

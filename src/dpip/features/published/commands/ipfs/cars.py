@@ -43,7 +43,7 @@ def import_(args: argparse.Namespace) -> int:
                 reader = car.read(file)
                 store.put(reader)
             for root in filter(store.has, reader.roots):
-                store.pins.add(root)
+                store.archives.pins.add(root)
             roots = [str(root) for root in reader.roots]
             print_value(args, {"Roots": roots}, "\n".join(roots))
     kubo.update_daemon(home_settings(), "imported into this home")
