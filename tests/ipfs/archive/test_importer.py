@@ -203,9 +203,9 @@ def _replace_stream(archive: bytes, stream: bytes) -> bytes:
 
     data = memoryview(archive)
     (member,) = zips.read(data).members
-    head = zips.take_head(data, member)
-    assert head is not None
-    local, central = zips.fill_head(head, member.crc, len(stream), member.content_size, 0)
+    head, time = zips.take_head(data, member)
+    assert time is not None
+    local, central = zips.fill_head(head, time, (member.crc, len(stream), member.content_size), 0)
     end = zips.fill_end(zips.read(data).end, 1, len(central), len(local) + len(stream))
     return local + stream + central + end
 

@@ -139,15 +139,15 @@ def test_recipe_bomb_is_aborted(
 ) -> None:
     bomb, written = Bomb(), 0
     root = make(bomb)
-    write = spool.Spool.write
+    mapped = spool._mapped
 
-    def counted(self: spool.Spool, piece: bytes) -> None:
+    def counted(piece: bytes) -> bytes:
         nonlocal written
         written += len(piece)
         assert written < MOST, "written to files"
-        write(self, piece)
+        return piece
 
-    monkeypatch.setattr(spool.Spool, "write", counted)
+    monkeypatch.setattr(spool, "_mapped", lambda pieces: mapped(map(counted, pieces)))
     tracemalloc.start()
     try:
         with pytest.raises(IpfsError):

@@ -31,11 +31,11 @@ def read(data: memoryview, budget: Budget) -> Gzip:
     Raises InvalidArchive for anything else, or if the trailer is wrong.
     """
     header = _header(bytes(data[:_LONGEST]))
-    inflated = inflate(data[len(header) :], budget)
-    end = len(header) + inflated.stream_size
-    if data[end:] != trailer(inflated.content):
+    content, stream_size = inflate(data[len(header) :], budget)
+    end = len(header) + stream_size
+    if data[end:] != trailer(content):
         raise InvalidArchive("gzip trailer is wrong or not at the end")
-    return Gzip(header, data[len(header) : end], inflated.content)
+    return Gzip(header, data[len(header) : end], content)
 
 
 def _header(start: bytes) -> bytes:

@@ -5,11 +5,10 @@ from __future__ import annotations
 import bz2
 import lzma
 import zlib
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from ..errors import InvalidArchive
-from .spool import Spool
+from .spool import join_pieces
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -64,16 +63,8 @@ class Budget:
             raise InvalidArchive("decompresses to far more data than real archives")
 
 
-@dataclass(frozen=True, slots=True)
-class Inflated:
-    """The content of a stream, and the stream's length in the input."""
-
-    content: memoryview
-    stream_size: int
-
-
-def inflate(data: memoryview, budget: Budget) -> Inflated:
-    """Decompress the raw DEFLATE stream (RFC 1951) at the start of `data`.
+def inflate(data: memoryview, budget: Budget) -> tuple[memoryview, int]:
+    """Return content and length of the raw DEFLATE stream (RFC 1951) at the start of `data`.
 
     Raises InvalidArchive if the stream is damaged or truncated, or exceeds the budget.
     """
@@ -85,10 +76,8 @@ def inflate(data: memoryview, budget: Budget) -> Inflated:
         at += len(piece)
         return piece
 
-    with Spool() as spool:
-        for piece in _stream(inflater, b"", read, budget):
-            spool.write(piece)
-        return Inflated(spool.finish(), at - len(inflater.unused_data))
+    content = join_pieces(_stream(inflater, b"", read, budget))
+    return content, at - len(inflater.unused_data)
 
 
 def _stream(

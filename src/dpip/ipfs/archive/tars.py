@@ -39,24 +39,11 @@ class TarMember:
     content: slice
 
 
-@dataclass(frozen=True, slots=True)
-class Tar:
-    """Members in order, and the number of zero bytes at the end."""
+def read(data: memoryview) -> tuple[list[TarMember], int]:
+    """Return the members of a tar file in order, and the number of zero bytes at its end.
 
-    members: tuple[TarMember, ...]
-    end: int
-
-
-@dataclass(frozen=True, slots=True)
-class TarHeader:
-    """Header blocks of a member without calculated values, and its times."""
-
-    stable: bytes
-    times: bytes
-
-
-def read(data: memoryview) -> Tar:
-    """Parse a tar file. Raises InvalidArchive if it is damaged or of an unsupported kind."""
+    Raises InvalidArchive if it is damaged or of an unsupported kind.
+    """
     members, at = [], 0
     while at < len(data) and data[at] != 0:
         member = _member(data, at)
@@ -66,7 +53,7 @@ def read(data: memoryview) -> Tar:
             raise InvalidArchive("tar member is truncated, or has data in its padding")
     if not members or len(data) - at > MAX_END or not _is_zero(data[at:]):
         raise InvalidArchive("not a tar file, or it has data after its end")
-    return Tar(tuple(members), len(data) - at)
+    return members, len(data) - at
 
 
 def _is_zero(data: memoryview) -> bool:
@@ -198,8 +185,8 @@ def head_name(head: bytes) -> str:
     return name.decode("utf-8", "surrogateescape")
 
 
-def take_head(head: bytes, size: int) -> TarHeader | None:
-    """Return the header as a template, or None if that would not reproduce it."""
+def take_head(head: bytes, size: int) -> tuple[bytes, bytes | None]:
+    """Return a header as a template and its times; if these would not reproduce it, as it is."""
     blank, times = bytearray(head), [head[-BLOCK:][TIME]]
     main = len(head) - BLOCK
     for field in (SIZE, TIME, CHECKSUM):
@@ -207,8 +194,8 @@ def take_head(head: bytes, size: int) -> TarHeader | None:
     for where in _pax_times(head):
         times.append(head[where])
         blank[where] = bytes(where.stop - where.start)
-    taken = TarHeader(bytes(blank), b"".join(times))
-    return taken if fill_head(taken, size) == head else None
+    taken = bytes(blank), b"".join(times)
+    return taken if fill_head(*taken, size) == head else (head, None)
 
 
 def time_size(stable: bytes) -> int:
@@ -217,16 +204,16 @@ def time_size(stable: bytes) -> int:
     return sum(int(one.stop - one.start) for one in fields)
 
 
-def fill_head(head: TarHeader, size: int) -> bytes:
+def fill_head(stable: bytes, times: bytes, size: int) -> bytes:
     """Return the complete header blocks for a content size."""
-    filled = bytearray(head.stable)
+    filled = bytearray(stable)
     at = TIME.stop - TIME.start
-    for where in _pax_times(head.stable):
-        filled[where] = head.times[at : at + where.stop - where.start]
+    for where in _pax_times(stable):
+        filled[where] = times[at : at + where.stop - where.start]
         at += where.stop - where.start
     main = bytearray(filled[-BLOCK:])
     main[SIZE] = b"%011o" % size
-    main[TIME] = head.times[: TIME.stop - TIME.start]
+    main[TIME] = times[: TIME.stop - TIME.start]
     main[CHECKSUM] = b"%06o" % _checksum(bytes(main))
     filled[-BLOCK:] = main
     return bytes(filled)

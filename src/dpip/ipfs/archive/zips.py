@@ -133,14 +133,6 @@ class Zip:
     end: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class ZipHeaders:
-    """Both headers of a member without calculated values, and its time."""
-
-    stable: bytes
-    time: bytes
-
-
 def run(steps: Steps[T], read: Callable[[int, int], bytes]) -> T:
     """Execute a parsing function. `read` returns the data for an offset and a count."""
     try:
@@ -468,31 +460,36 @@ def decode_name(raw: bytes) -> str:
 # central header starts in a template, which is the two headers joined.
 
 
-def take_head(data: memoryview, member: ZipMember) -> ZipHeaders | None:
-    """Return the headers as templates, or None if that would not reproduce them."""
+def take_head(data: memoryview, member: ZipMember) -> tuple[bytes, bytes | None]:
+    """Return the headers as a template and their time, or else `whole_head` and None."""
     local, central = bytearray(data[member.local]), bytearray(data[member.central])
-    head = ZipHeaders(b"", bytes(local[10:14]))
+    time = bytes(local[10:14])
     local[10:26] = bytes(16)
     central[12:28] = bytes(16)
     central[42:46] = bytes(4)
-    head = ZipHeaders(bytes(local + central), head.time)
-    packed = member.stream.stop - member.stream.start
-    given = fill_head(head, member.crc, packed, member.content_size, member.local.start)
+    stable, packed = bytes(local + central), member.stream.stop - member.stream.start
+    given = fill_head(stable, time, (member.crc, packed, member.content_size), member.local.start)
     # Filling in may not give the original, for example if the two headers have different times.
-    # Then the caller keeps them as they are, with `whole_head`.
-    return head if given == (bytes(data[member.local]), bytes(data[member.central])) else None
+    if given != (bytes(data[member.local]), bytes(data[member.central])):
+        return whole_head(data, member), None
+    return stable, time
+
+
+def _split(head: bytes) -> tuple[bytes, bytes]:
+    """Return the local and the central header in a template or a `whole_head`."""
+    at = LOCAL + sum(struct.unpack("<HH", head[26:30]))
+    return head[:at], head[at:]
 
 
 def fill_head(
-    head: ZipHeaders, crc: int, packed: int, size: int, offset: int
+    stable: bytes, time: bytes, sums: tuple[int, int, int], offset: int
 ) -> tuple[bytes, bytes]:
-    """Return the complete local and central headers."""
-    split = LOCAL + sum(struct.unpack("<HH", head.stable[26:30]))
-    local, central = bytearray(head.stable[:split]), bytearray(head.stable[split:])
-    fields = struct.pack("<III", crc, packed, size)
+    """Return the complete local and central headers. `sums` are checksum, packed size and size."""
+    local, central = map(bytearray, _split(stable))
+    fields = struct.pack("<III", *sums)
     streamed = int.from_bytes(local[6:8], "little") & STREAMED
-    local[10:26] = head.time + (bytes(12) if streamed else fields)
-    central[12:28] = head.time + fields
+    local[10:26] = time + (bytes(12) if streamed else fields)
+    central[12:28] = time + fields
     central[42:46] = struct.pack("<I", offset)
     return bytes(local), bytes(central)
 
@@ -506,21 +503,19 @@ def whole_head(data: memoryview, member: ZipMember) -> bytes:
 
 def place_head(whole: bytes, offset: int) -> tuple[bytes, bytes]:
     """Return the local and central headers of a `whole_head` with an offset."""
-    split = LOCAL + sum(struct.unpack("<HH", whole[26:30]))
-    central = whole[split : split + 42] + struct.pack("<I", offset) + whole[split + 46 :]
-    return whole[:split], central
+    local, central = _split(whole)
+    return local, central[:42] + struct.pack("<I", offset) + central[46:]
 
 
 def head_sums(whole: bytes) -> tuple[int, int]:
     """Return checksum and size of the content from a `whole_head`."""
-    central = whole[LOCAL + sum(struct.unpack("<HH", whole[26:30])) :]
-    crc, _, size = struct.unpack("<III", central[16:28])
+    crc, _, size = struct.unpack("<III", _split(whole)[1][16:28])
     return crc, size
 
 
 def head_name(stable: bytes) -> str:
     """Return the name in a header template. Raises InvalidArchive if it is truncated."""
-    central = stable[LOCAL + sum(struct.unpack("<HH", stable[26:30])) :]
+    _, central = _split(stable)
     length = int.from_bytes(central[28:30], "little")
     if len(central) < CENTRAL + length:
         raise InvalidArchive("zip header in a recipe is truncated")

@@ -39,16 +39,6 @@ class _Item:
     gzip_header: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class _RebuiltMember:
-    """A member ready to be written: stream, checksum and size of its content."""
-
-    item: _Item
-    stream: memoryview
-    crc: int
-    size: int
-
-
 def read_about(get: Get, cid: CID) -> recipe.RecipeInfo:
     """Return a recipe's description of its archive. Raises NotFound, InvalidArchive."""
     text = _limited(content.read(get, _parts(get, cid)[recipe.ABOUT]), Budget(MAX_ABOUT))
@@ -129,11 +119,14 @@ class _Rebuild:
 
     def _zip(self) -> Iterator[bytes]:
         position, records, directory = 0, 0, []
-        for made in in_order(self._zip_member, self._items(lambda _: zips.TIME_SIZE)):
-            local, central = _zip_head(made, position)
-            after = zips.DESCRIPTORS[made.item.row.after]
-            last = zips.descriptor(after, made.crc, len(made.stream), made.size)
-            for piece in (local, made.stream, last):
+        items = self._items(lambda _: zips.TIME_SIZE)
+        for item, stream, crc, size in in_order(self._zip_member, items):
+            row, sums = item.row, (crc, len(stream), size)
+            if row.verbatim:
+                local, central = zips.place_head(row.head, position)
+            else:
+                local, central = zips.fill_head(row.head, item.times, sums, position)
+            for piece in (local, stream, zips.descriptor(zips.DESCRIPTORS[row.after], *sums)):
                 position += len(piece)
                 yield bytes(piece)
             directory.append(central)
@@ -145,18 +138,17 @@ class _Rebuild:
         end = bytes.fromhex(self._about.end)
         yield zips.fill_end(end, len(directory), len(joined), position)
 
-    def _zip_member(self, item: _Item) -> _RebuiltMember:
+    def _zip_member(self, item: _Item) -> tuple[_Item, memoryview, int, int]:
+        """Return a member with its stream, and the checksum and size of its content."""
         name = zips.head_name(item.row.head)
         if name.endswith("/"):
-            return _RebuiltMember(item, memoryview(b""), 0, 0)
+            return item, memoryview(b""), 0, 0
         if item.row.is_compressed:
-            stream = self._read(name + recipe.COMPRESSED)
-            return _RebuiltMember(item, stream, *zips.head_sums(item.row.head))
-        data = self._content(name, item)
-        if item.row.encoder == plan.PLAIN:
-            return _RebuiltMember(item, data, zlib.crc32(data), len(data))
-        stream = self._gather(self._encoder(item.row.encoder).encode(data))
-        return _RebuiltMember(item, stream, zlib.crc32(data), len(data))
+            return item, self._read(name + recipe.COMPRESSED), *zips.head_sums(item.row.head)
+        data = stream = self._content(name, item)
+        if item.row.encoder != plan.PLAIN:
+            stream = self._gather(self._encoder(item.row.encoder).encode(data))
+        return item, stream, zlib.crc32(data), len(data)
 
     def _tar_gz(self) -> Iterator[bytes]:
         tar = self._gather(self._tar())
@@ -165,19 +157,17 @@ class _Rebuild:
         yield gzips.trailer(tar)
 
     def _tar(self) -> Iterator[bytes]:
-        for made in in_order(self._tar_member, self._items(tars.time_size)):
-            row = made.item.row
-            head = tars.TarHeader(row.head, made.item.times)
-            yield row.head if row.verbatim else tars.fill_head(head, made.size)
-            yield bytes(made.stream)
-            yield bytes(-made.size % tars.BLOCK)
+        for item, data in in_order(self._tar_member, self._items(tars.time_size)):
+            row = item.row
+            yield row.head if row.verbatim else tars.fill_head(row.head, item.times, len(data))
+            yield bytes(data)
+            yield bytes(-len(data) % tars.BLOCK)
         yield bytes(self._about.zeros)
 
-    def _tar_member(self, item: _Item) -> _RebuiltMember:
+    def _tar_member(self, item: _Item) -> tuple[_Item, memoryview]:
         if not tars.is_file(item.row.head):
-            return _RebuiltMember(item, memoryview(b""), 0, 0)
-        data = self._content(tars.head_name(item.row.head), item)
-        return _RebuiltMember(item, data, 0, len(data))
+            return item, memoryview(b"")
+        return item, self._content(tars.head_name(item.row.head), item)
 
     def _items(self, time_size: Callable[[bytes], int]) -> Iterator[_Item]:
         for row in self._rows:
@@ -194,10 +184,9 @@ class _Rebuild:
 
     def _content(self, name: str, item: _Item) -> memoryview:
         """Return a member's content. A gzip file is compressed again."""
-        path = name + recipe.GUNZIPPED if item.row.inner else name
-        data = self._read(path)
         if not item.row.inner:
-            return data
+            return self._read(name)
+        data = self._read(name + recipe.GUNZIPPED)
         encoder = self._encoder(item.row.inner)
         return self._gather((item.gzip_header, *encoder.encode(data), gzips.trailer(data)))
 
@@ -214,11 +203,3 @@ class _Rebuild:
         if encoder is None:
             raise Unavailable(f"encoder {names[number - 1]!r} is not available")
         return encoder
-
-
-def _zip_head(made: _RebuiltMember, position: int) -> tuple[bytes, bytes]:
-    row = made.item.row
-    if row.verbatim:
-        return zips.place_head(row.head, position)
-    head = zips.ZipHeaders(row.head, made.item.times)
-    return zips.fill_head(head, made.crc, len(made.stream), made.size, position)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import zlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from ..archive import gzips, tars, zips
@@ -23,6 +23,8 @@ from .encoders import Search
 from .parallel import in_order, threads
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from ..blockstore import Block, Sink
     from ..cid import CID
     from ..unixfs.importer import UnixfsFile
@@ -43,11 +45,11 @@ class _Stored:
     """A stored member, and how to reproduce its stream."""
 
     file: UnixfsFile
+    blocks: list[Block]
     suffix: str = ""
     encoder: str = ""
     inner: str = ""
     gzip_header: bytes = b""
-    blocks: list[Block] = field(default_factory=list)
 
 
 def take_apart(
@@ -84,19 +86,18 @@ class _Import:
     def zip(self) -> CID:
         layout = zips.read(self._data)
         files = [member for member in layout.members if not member.name.endswith("/")]
-        stored = iter(in_order(self._zip_member, files))
+        stored = in_order(self._zip_member, files)
         for member in layout.members:
             is_file = not member.name.endswith("/")
             if not is_file and member.stream.start != member.stream.stop:
                 raise InvalidArchive("zip directory has content")
             one = next(stored) if is_file else None
-            is_compressed = one is not None and one.suffix == recipe.COMPRESSED
-            head = None if is_compressed else zips.take_head(self._data, member)
-            if head is None:
-                whole = zips.whole_head(self._data, member)
-                self._row(member.name, whole, None, one, member.after)
+            if one is not None and one.suffix == recipe.COMPRESSED:
+                # Its checksum and size cannot be calculated from what is stored.
+                head, time = zips.whole_head(self._data, member), None
             else:
-                self._row(member.name, head.stable, head.time, one, member.after)
+                head, time = zips.take_head(self._data, member)
+            self._row(member.name, head, time, one, member.after)
         blank = zips.fill_end(layout.end, 0, 0, 0)
         return self._finish(recipe.ZIP, end=blank.hex())
 
@@ -111,27 +112,18 @@ class _Import:
             encoder = proof.result()
         if not encoder:
             raise InvalidArchive("no encoder reproduces the compressed stream of this archive")
-        return self._finish(
-            recipe.TAR_GZ,
-            gzip=outer.header.hex(),
-            zeros=zeros,
-            encoder=self._number(encoder),
-        )
+        number, header = self._number(encoder), outer.header.hex()
+        return self._finish(recipe.TAR_GZ, gzip=header, zeros=zeros, encoder=number)
 
     def _tar(self, tar: memoryview) -> int:
         """Store the members of a tar; return the number of zero bytes at its end."""
-        layout = tars.read(tar)
-        files = [tar[member.content] for member in layout.members if member.is_file]
-        stored = iter(in_order(self._store, files))
-        for member in layout.members:
-            one = next(stored) if member.is_file else None
-            whole = bytes(tar[member.head])
-            head = tars.take_head(whole, member.content.stop - member.content.start)
-            if head is None:
-                self._row(member.name, whole, None, one)
-            else:
-                self._row(member.name, head.stable, head.times, one)
-        return layout.end
+        members, zeros = tars.read(tar)
+        stored = in_order(self._store, (tar[one.content] for one in members if one.is_file))
+        for member in members:
+            size = member.content.stop - member.content.start
+            head, times = tars.take_head(bytes(tar[member.head]), size)
+            self._row(member.name, head, times, next(stored) if member.is_file else None)
+        return zeros
 
     def _zip_member(self, member: zips.ZipMember) -> _Stored:
         stream = self._data[member.stream]
@@ -140,25 +132,22 @@ class _Import:
             _check(stream, member)
             return self._store(stream)
         if member.method != zips.DEFLATED:
-            return self._keep(stream)
-        inflated = inflate(stream, self._budget)
-        if inflated.stream_size != len(stream):
+            return self._keep(stream, content.store_fixed, recipe.COMPRESSED)
+        data, stream_size = inflate(stream, self._budget)
+        if stream_size != len(stream):
             raise InvalidArchive("zip member has data after its stream")
-        _check(inflated.content, member)
-        encoder = self._encoder_of(inflated.content, stream, "zip")
+        _check(data, member)
+        encoder = self._encoder_of(data, stream, "zip")
         if not encoder:
-            return self._keep(stream)
-        stored = self._store(inflated.content)
+            return self._keep(stream, content.store_fixed, recipe.COMPRESSED)
+        stored = self._store(data)
         stored.encoder = encoder
         return stored
 
     def _store(self, data: memoryview) -> _Stored:
         """Store content. A gzip file is decompressed if its stream can be reproduced."""
         opened = self._open(data) if bytes(data[:3]) == gzips.MAGIC else None
-        if opened is not None:
-            return opened
-        blocks, sink = self._collector(data)
-        return _Stored(content.store(data, sink), blocks=blocks)
+        return opened or self._keep(data, content.store)
 
     def _open(self, data: memoryview) -> _Stored | None:
         try:
@@ -166,26 +155,18 @@ class _Import:
         except InvalidArchive:
             self._budget.spend(0)
             return None
-        blocks, sink = self._collector(inner.content)
-        file = content.store(inner.content, sink)
-        encoder = self._encoder_of(inner.content, inner.stream, "gzip")
-        if not encoder:
-            return None
-        return _Stored(
-            file, recipe.GUNZIPPED, inner=encoder, gzip_header=inner.header, blocks=blocks
-        )
+        stored = self._keep(inner.content, content.store, recipe.GUNZIPPED)
+        stored.inner = self._encoder_of(inner.content, inner.stream, "gzip")
+        stored.gzip_header = inner.header
+        return stored if stored.inner else None
 
-    def _keep(self, stream: memoryview) -> _Stored:
-        blocks, sink = self._collector(stream)
-        return _Stored(content.store_fixed(stream, sink), recipe.COMPRESSED, blocks=blocks)
-
-    def _collector(self, data: memoryview) -> tuple[list[Block], Sink]:
-        """Return a list and a function that adds blocks to it.
-
-        Large data goes to the sink directly.
-        """
+    def _keep(
+        self, data: memoryview, store: Callable[[memoryview, Sink], UnixfsFile], suffix: str = ""
+    ) -> _Stored:
+        """Store data. Small blocks wait for the member's turn, large ones go to the sink now."""
         blocks: list[Block] = []
-        return blocks, (blocks.append if len(data) <= IN_MEMORY else self._sink)
+        file = store(data, blocks.append if len(data) <= IN_MEMORY else self._sink)
+        return _Stored(file, blocks, suffix)
 
     def _encoder_of(self, data: memoryview, stream: memoryview, kind: str) -> str:
         """Return the name of the encoder that reproduces `stream`, or an empty string."""
