@@ -48,22 +48,22 @@ def test_the_search_finds_what_gnu_gzip_wrote() -> None:
     ).stdout
     search = Search()
     found = search.find(TEXT, memoryview(packed[10:-8]), "gzip")
-    assert found == encoders.GnuGzip(6)
+    assert found == encoders.ALL["gnu-gzip:6"]
     assert search.is_promising(TEXT, memoryview(packed[10:-8]), "gzip")
     assert packed != gzip.compress(TEXT, 6, mtime=0), "zlib's blocks would end elsewhere"
 
 
 def test_last_matching_encoder_is_tried_first(monkeypatch: pytest.MonkeyPatch) -> None:
     tried: list[str] = []
-    encode = encoders.Zlib.encode
+    encode = encoders.Encoder.encode
 
-    def watched(self: encoders.Zlib, content: memoryview) -> Iterator[bytes]:
+    def watched(self: encoders.Encoder, content: memoryview) -> Iterator[bytes]:
         tried.append(self.name)
         return encode(self, content)
 
-    monkeypatch.setattr(encoders.Zlib, "encode", watched)
+    monkeypatch.setattr(encoders.Encoder, "encode", watched)
     search = Search()
-    stream = memoryview(b"".join(encode(encoders.Zlib(3), TEXT)))
+    stream = memoryview(b"".join(encode(encoders.ALL["zlib:3"], TEXT)))
     search.find(TEXT, stream, "zip")
     tried.clear()
     search.find(TEXT, stream, "zip")

@@ -18,7 +18,8 @@ import hashlib
 import subprocess
 import zlib
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from importlib import import_module
+from typing import TYPE_CHECKING
 
 from dpip.base.system.programs import find_program
 
@@ -32,40 +33,33 @@ GZIP_MAX = 256 * 2**20
 """Maximum size of data for the gzip program, in bytes."""
 
 
-class Encoder(Protocol):
+@dataclass(frozen=True, slots=True)
+class Encoder:
     """Writes raw DEFLATE streams. The output must always be the same for the same data.
 
-    `encode` yields the stream in pieces while it reads the data, so that a comparison can stop at
-    the first difference.
+    `family` is "zlib", the library that Python uses; "zlib-ng", which finds other matches; or
+    "gnu-gzip", the program on this machine.
     """
 
-    @property
-    def name(self) -> str:
-        """Name in recipes: family and parameters, such as "zlib:9"."""
-        ...
-
-    def encode(self, content: memoryview) -> Iterator[bytes]:
-        """Yield the compressed stream of `content`."""
-        ...
-
-
-@dataclass(frozen=True, slots=True)
-class Zlib:
-    """The zlib library that Python uses."""
-
+    family: str
     level: int
     memory: int = 8
     strategy: int = zlib.Z_DEFAULT_STRATEGY
 
     @property
     def name(self) -> str:
-        """Family and level, then memory level and strategy unless they are the defaults."""
+        """Name in recipes, such as "zlib:9"; with memory level and strategy if they are unusual."""
         extra = f":{self.memory}:{self.strategy}" if (self.memory, self.strategy) != (8, 0) else ""
-        return f"zlib:{self.level}{extra}"
+        return f"{self.family}:{self.level}{extra}"
 
     def encode(self, content: memoryview) -> Iterator[bytes]:
-        """Yield the compressed stream of `content`."""
-        deflater = zlib.compressobj(
+        """Yield the stream in pieces, so that a comparison can stop at the first difference."""
+        if self.family == "gnu-gzip":
+            yield from _run_gzip(self.level, content)
+            return
+        # zlib-ng is slow to import, and rarely needed.
+        library = zlib if self.family == "zlib" else import_module("zlib_ng.zlib_ng")
+        deflater = library.compressobj(
             self.level, zlib.DEFLATED, -zlib.MAX_WBITS, self.memory, self.strategy
         )
         for at in range(0, len(content), PIECE):
@@ -74,48 +68,15 @@ class Zlib:
         yield deflater.flush()
 
 
-@dataclass(frozen=True, slots=True)
-class ZlibNg:
-    """The zlib-ng library, which finds other matches than zlib."""
-
-    level: int
-
-    @property
-    def name(self) -> str:
-        """Family and level."""
-        return f"zlib-ng:{self.level}"
-
-    def encode(self, content: memoryview) -> Iterator[bytes]:
-        """Yield the compressed stream of `content`."""
-        from zlib_ng import zlib_ng  # noqa: PLC0415 - slow, rarely needed
-
-        deflater = zlib_ng.compressobj(self.level, zlib.DEFLATED, -zlib.MAX_WBITS)
-        for at in range(0, len(content), PIECE):
-            if piece := deflater.compress(content[at : at + PIECE]):
-                yield piece
-        yield deflater.flush()
-
-
-@dataclass(frozen=True, slots=True)
-class GnuGzip:
-    """The GNU gzip program on this machine."""
-
-    level: int
-
-    @property
-    def name(self) -> str:
-        """Family and level."""
-        return f"gnu-gzip:{self.level}"
-
-    def encode(self, content: memoryview) -> Iterator[bytes]:
-        """Yield the compressed stream of `content`, or nothing if gzip is not installed."""
-        program = _gnu_gzip()
-        if program is None or len(content) > GZIP_MAX:
-            return
-        command = [program, f"-{self.level}", "--no-name", "--stdout"]
-        done = subprocess.run(command, input=content, capture_output=True, check=False)
-        if done.returncode == 0:
-            yield done.stdout[GZIP_HEADER:-GZIP_TRAILER]
+def _run_gzip(level: int, content: memoryview) -> Iterator[bytes]:
+    """Yield the compressed stream of `content`, or nothing if GNU gzip is not installed."""
+    program = _gnu_gzip()
+    if program is None or len(content) > GZIP_MAX:
+        return
+    command = [program, f"-{level}", "--no-name", "--stdout"]
+    done = subprocess.run(command, input=content, capture_output=True, check=False)
+    if done.returncode == 0:
+        yield done.stdout[GZIP_HEADER:-GZIP_TRAILER]
 
 
 @functools.cache
@@ -129,12 +90,11 @@ def _gnu_gzip() -> str | None:
 
 
 LEVELS = (6, 9, 1, 2, 3, 4, 5, 7, 8)
-ZLIB = tuple(Zlib(level) for level in LEVELS)
-ZLIB_NG = (ZlibNg(9), ZlibNg(6))
-UNUSUAL = (Zlib(6, 9), Zlib(9, 9), Zlib(9, 8, zlib.Z_FILTERED), Zlib(0))
-GNU_GZIP = tuple(GnuGzip(level) for level in (6, 9, 1))
-_EVERY: tuple[Encoder, ...] = (*ZLIB, *ZLIB_NG, *UNUSUAL, *GNU_GZIP)
-ALL: dict[str, Encoder] = {one.name: one for one in _EVERY}
+ZLIB = tuple(Encoder("zlib", level) for level in LEVELS)
+ZLIB_NG = tuple(Encoder("zlib-ng", level) for level in (9, 6))
+UNUSUAL = tuple(Encoder("zlib", *how) for how in ((6, 9), (9, 9), (9, 8, zlib.Z_FILTERED), (0,)))
+GNU_GZIP = tuple(Encoder("gnu-gzip", level) for level in (6, 9, 1))
+ALL = {one.name: one for one in (*ZLIB, *ZLIB_NG, *UNUSUAL, *GNU_GZIP)}
 """All encoders by name."""
 
 
@@ -232,7 +192,7 @@ def reproduces(encoder: Encoder, content: memoryview, stream: memoryview) -> boo
 def _begins(encoder: Encoder, content: memoryview, stream: memoryview) -> bool:
     """Return whether the encoder reproduces the start of `stream`."""
     # External programs write nothing before they have read all data, so they only get a part.
-    sample = content[:PROBE] if isinstance(encoder, GnuGzip) else content
+    sample = content[:PROBE] if encoder in GNU_GZIP else content
     written = bytearray()
     for piece in encoder.encode(sample):
         written += piece
