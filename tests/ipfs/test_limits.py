@@ -80,6 +80,51 @@ def test_shards_with_too_many_levels_are_rejected(store: MemoryBlockstore) -> No
         dag.resolve(store, cid, ["no such name"])
 
 
+class Counting(MemoryBlockstore):
+    """Fails a test that reads on and on."""
+
+    reads = 0
+
+    def get(self, cid: CID) -> bytes:
+        self.reads += 1
+        assert self.reads < 1000
+        return super().get(cid)
+
+
+def doubling(store: MemoryBlockstore, levels: int, kind: nodes.Kind = nodes.Kind.FILE) -> CID:
+    """Return the first of some nodes, each of which links twice to the next."""
+    store.put([Block(LEAF, b"x")])
+    cid = LEAF
+    for level in range(levels):
+        data = nodes.Data(kind, blocksizes=(2**level, 2**level))
+        cid = node(store, data, dagpb.Link(cid, "00"), dagpb.Link(cid, "01"))
+    return cid
+
+
+@pytest.mark.parametrize(
+    ("kind", "scope", "wanted"),
+    [
+        (nodes.Kind.FILE, "all", None),
+        (nodes.Kind.FILE, "entity", None),
+        (nodes.Kind.FILE, "entity", car.ByteRange(1, -2)),
+        (nodes.Kind.HAMT, "entity", None),
+    ],
+)
+def test_car_without_duplicates_walks_shared_nodes_once(
+    kind: nodes.Kind, scope: car.Scope, wanted: car.ByteRange | None
+) -> None:
+    store = Counting()
+    path = dag.resolve(store, doubling(store, 50, kind), [])
+    assert len(list(car.select(store, path, scope, wanted))) == 51
+
+
+@pytest.mark.parametrize("scope", ["all", "entity"])
+def test_car_with_duplicates_repeats_shared_nodes(scope: car.Scope) -> None:
+    store = Counting()
+    path = dag.resolve(store, doubling(store, 3), [])
+    assert len(list(car.select(store, path, scope, duplicates=True))) == 15
+
+
 def test_walk_is_limited(store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatch) -> None:
     cid = deep_directory(store)
     assert sum(1 for _ in traverse.walk(store, cid)) == DEEP + 1

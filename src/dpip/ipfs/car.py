@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass
+from itertools import chain
 from typing import TYPE_CHECKING, Literal, Protocol
 
 from . import varint
@@ -20,8 +21,11 @@ from .unixfs import dag, nodes
 from .unixfs.nodes import Kind
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
     from typing import BinaryIO
+
+    MustOpen = Callable[[CID], bool]
+    """Returns whether the blocks below a node are still to be sent."""
 
 
 MAX_HEADER = 1 << 20
@@ -230,72 +234,71 @@ def select(
     missing.
     """
     sent: set[bytes] = set()
-    for cid in _cids(store, path, scope, byte_range):
-        if inline(cid) is not None or (not duplicates and cid.multihash in sent):
+    opened: set[CID] = set()
+
+    def must_open(cid: CID) -> bool:
+        # A few nodes that each link twice to the next have more paths than anybody can walk, and
+        # without duplicates all that time would pass with nothing to send.
+        is_new = duplicates or cid not in opened
+        opened.add(cid)
+        return is_new
+
+    selected: Iterable[CID]
+    if scope == "all" and byte_range is None:
+        selected = _all_blocks(store, path.cid, must_open)
+    elif scope == "block" or path.cid.codec not in {DAG_PB, RAW}:
+        selected = [path.cid]
+    else:
+        selected = _entity(store, path.cid, byte_range or ByteRange(), must_open)
+    for cid in chain(path.before, selected):
+        if inline(cid) is not None or cid.multihash in sent:
             continue
         if not duplicates:
             sent.add(cid.multihash)
         yield Block(cid, store.get(cid))
 
 
-def _cids(
-    store: Blockstore, path: dag.ResolvedPath, scope: Scope, byte_range: ByteRange | None
-) -> Iterator[CID]:
-    yield from path.before
-    if scope == "all" and byte_range is None:
-        yield from _all_blocks(store, path.cid)
-    elif scope == "block" or path.cid.codec not in {DAG_PB, RAW}:
-        yield path.cid
-    else:
-        yield from _entity(store, path.cid, byte_range or ByteRange())
-
-
-def _all_blocks(store: Blockstore, root: CID) -> Iterator[CID]:
-    stack: list[Iterator[CID]] = [iter((root,))]
+def _all_blocks(store: Blockstore, root: CID, must_open: MustOpen) -> Iterator[CID]:
+    stack = [(root, 1)]
     while stack:
-        cid = next(stack[-1], None)
-        if cid is None:
-            stack.pop()
-            continue
+        cid, level = stack.pop()
         yield cid
-        if cid.codec != RAW:
-            if len(stack) > MAX_DEPTH:
+        if cid.codec != RAW and must_open(cid):
+            if level > MAX_DEPTH:
                 raise LimitExceeded(f"DAG has more than {MAX_DEPTH} levels")
-            stack.append(iter(dag.children(cid, dag.get(store, cid))))
+            below = dag.children(cid, dag.get(store, cid))
+            stack += ((child, level + 1) for child in reversed(below))
 
 
-def _entity(store: Blockstore, cid: CID, byte_range: ByteRange) -> Iterator[CID]:
+def _entity(store: Blockstore, cid: CID, wanted: ByteRange, must_open: MustOpen) -> Iterator[CID]:
+    """Yield the shards of a directory, or the blocks of a file that contain a range."""
+
+    def shards(entry: nodes.UnixfsEntry, depth: int) -> Iterator[CID]:
+        if depth > NESTED:
+            raise LimitExceeded("directory has too many levels of shards")
+        for link in entry.links:
+            if len(link.name) == 2 and must_open(link.cid):
+                yield link.cid
+                yield from shards(dag.load(store, link.cid), depth + 1)
+
+    def in_range(entry: nodes.UnixfsEntry, start: int, stop: int, depth: int) -> Iterator[CID]:
+        if depth > NESTED:
+            raise LimitExceeded("file has too many levels")
+        at = len(entry.data.data or b"")
+        for link, size in zip(entry.links, entry.data.blocksizes, strict=True):
+            if at < stop and at + size > start:
+                yield link.cid
+                # Of a node at an edge of the range, only a part is sent.
+                is_at_edge = at < start or at + size > stop
+                if link.cid.codec != RAW and (is_at_edge or must_open(link.cid)):
+                    yield from in_range(dag.load(store, link.cid), start - at, stop - at, depth + 1)
+            at += size
+
     yield cid
     if cid.codec == RAW:
         return
-    entry = dag.load(store, cid)
-    if entry.kind is Kind.HAMT:
-        yield from _shards(store, entry, 0)
-    elif entry.kind is Kind.FILE:
-        start, stop = byte_range.within(entry.size)
-        yield from _blocks_in_range(store, entry, start, stop, 0)
-
-
-def _shards(store: Blockstore, entry: nodes.UnixfsEntry, depth: int) -> Iterator[CID]:
-    if depth > NESTED:
-        raise LimitExceeded("directory has too many levels of shards")
-    for link in entry.links:
-        if len(link.name) == 2:
-            yield link.cid
-            yield from _shards(store, dag.load(store, link.cid), depth + 1)
-
-
-def _blocks_in_range(
-    store: Blockstore, entry: nodes.UnixfsEntry, start: int, stop: int, depth: int
-) -> Iterator[CID]:
-    """Yield the blocks below a file's node that contain the bytes from `start` up to `stop`."""
-    if depth > NESTED:
-        raise LimitExceeded("file has too many levels")
-    at = len(entry.data.data or b"")
-    for link, size in zip(entry.links, entry.data.blocksizes, strict=True):
-        if at < stop and at + size > start:
-            yield link.cid
-            if link.cid.codec != RAW:
-                child = dag.load(store, link.cid)
-                yield from _blocks_in_range(store, child, start - at, stop - at, depth + 1)
-        at += size
+    root = dag.load(store, cid)
+    if root.kind is Kind.HAMT:
+        yield from shards(root, 0)
+    elif root.kind is Kind.FILE:
+        yield from in_range(root, *wanted.within(root.size), 0)
