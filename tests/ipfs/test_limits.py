@@ -11,6 +11,7 @@ from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import InvalidBlock, IpfsError, LimitExceeded
+from dpip.ipfs.gateway.unixfs import _body
 from dpip.ipfs.unixfs import dag, files, hamt, nodes, traverse
 
 if TYPE_CHECKING:
@@ -123,6 +124,12 @@ def test_car_with_duplicates_repeats_shared_nodes(scope: car.Scope) -> None:
     store = Counting()
     path = dag.resolve(store, doubling(store, 3), [])
     assert len(list(car.select(store, path, scope, duplicates=True))) == 15
+
+
+def test_gateway_begins_to_send_a_huge_file_at_once() -> None:
+    store = Counting()
+    body = _body(store, doubling(store, 50), 0, 2**50)
+    assert next(iter(body)) == b"x"
 
 
 def test_walk_is_limited(store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -92,7 +92,7 @@ def _body(store: Blockstore, cid: CID, start: int, stop: int) -> bytes | Iterato
     """Return a file's data: bytes if small, otherwise a stream."""
     if stop - start <= SMALL:
         return b"".join(files.read(store, cid, start, stop))
-    pieces = list(files.extents(store, cid, start, stop))
-    stream = (files.content(store, piece) for piece in pieces)
+    # Nothing is listed in advance: a few shared nodes can describe a file of any size.
+    stream = files.read(store, cid, start, stop)
     # The first piece is read now, while an error can still change the status.
     return chain([next(stream, b"")], stream)
