@@ -135,8 +135,9 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
         )
     found: dict[str, bytes] = {}
     with path.open("rb") as file:
-        for member in read_tar(file, limit, lambda name: _top_name(name) in names, MAX_METADATA):
-            _put(found, _top_name(member.name), member.content, member.size)
+        for member in read_tar(file, limit):
+            if (name := _top_name(member.name)) in names:
+                _put(found, name, member.read(MAX_METADATA), member.size)
     return found
 
 

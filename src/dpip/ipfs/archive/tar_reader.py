@@ -1,4 +1,4 @@
-"""Reads chosen files from a tar file, which may be compressed, with limits against bombs."""
+"""Reads the files in a tar file, which may be compressed, with limits against bombs."""
 
 from __future__ import annotations
 
@@ -12,34 +12,38 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 
-class TarFileStart(NamedTuple):
-    """A regular file in a tar file. `content` is its start, and `size` what its header says."""
+class TarContent(NamedTuple):
+    """A regular file in a tar file. `size` is what its header says.
+
+    `read` returns at most so many of its next bytes, until the next file is requested.
+    """
 
     name: str
-    content: bytes
     size: int
+    read: Callable[[int], bytes]
 
 
-def read_tar(
-    file: BinaryIO, max_unpacked: int, is_wanted: Callable[[str], bool], max_content: int
-) -> Iterator[TarFileStart]:
-    """Yield the regular files whose name is wanted, each with at most `max_content` bytes.
+def read_tar(file: BinaryIO, max_unpacked: int) -> Iterator[TarContent]:
+    """Yield the regular files. A name that occurs twice is yielded twice.
 
-    Reads the archive to its end, so a name that occurs twice is yielded twice. Raises
-    InvalidArchive, also if it has more than `max_unpacked` bytes when decompressed.
+    Raises InvalidArchive, also if the archive has more than `max_unpacked` bytes when decompressed.
     """
-    plain = DecompressedStream(file.read, Budget(max_unpacked))
+    plain, left = DecompressedStream(file.read, Budget(max_unpacked)), 0
+
+    def read(count: int) -> bytes:
+        nonlocal left
+        data = plain.read(min(count, left))
+        left -= len(data)
+        return data
+
     for count in range(zips.MAX_MEMBERS):
-        head = tars.read_head(plain.read)
-        if not head:
+        if not (head := tars.read_head(plain.read)):
             if count == 0:
                 raise InvalidArchive("not a tar or zip file")
             return
-        size, name = tars.content_size(head), tars.head_name(head)
-        length = 0
-        if is_wanted(name) and tars.is_file(head):
-            length = min(size, max_content)
-            yield TarFileStart(name, plain.read(length), size)
+        left = size = tars.content_size(head)
+        if tars.is_file(head):
+            yield TarContent(tars.head_name(head), size, read)
         padding = -size % tars.BLOCK
-        plain.skip(size - length + padding)
+        plain.skip(left + padding)
     raise InvalidArchive(f"the archive has more than {zips.MAX_MEMBERS:,} files")

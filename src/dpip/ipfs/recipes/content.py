@@ -7,7 +7,6 @@ MiB.
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING
 
 from ..cid import CID, RAW
@@ -99,13 +98,9 @@ def walk(get: Get, cid: CID, prefix: str = "", depth: int = 0) -> Iterator[tuple
     if depth > MAX_DEPTH + 1:
         raise InvalidBlock(f"{cid} is below too many directories")
     sharded = entry.kind is nodes.Kind.HAMT
-    links = hamt.entries(partial(_load, get), entry) if sharded else iter(entry.links)
+    links = hamt.entries(lambda one: nodes.read(one, get(one)), entry) if sharded else entry.links
     for link in links:
         if link.cid.codec == RAW:
             yield prefix + link.name, link.cid
         else:
             yield from walk(get, link.cid, f"{prefix}{link.name}/", depth + 1)
-
-
-def _load(get: Get, cid: CID) -> nodes.UnixfsEntry:
-    return nodes.read(cid, get(cid))

@@ -13,9 +13,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ..archive import tars, zips
-from ..archive.inflate import Budget, DecompressedStream
+from ..archive import zips
+from ..archive.inflate import Budget
 from ..archive.range_reader import RangeReader
+from ..archive.tar_reader import TarContent, read_tar
 from ..errors import InvalidArchive, InvalidPath, NoLink
 from ..unixfs import files
 
@@ -119,21 +120,11 @@ def _zip_members(file: BinaryIO, budget: Budget) -> Iterator[_Member]:
 
 
 def _tar_members(file: BinaryIO, budget: Budget) -> Iterator[_Member]:
-    plain, left = DecompressedStream(file.read, budget), 0
-
-    def pieces() -> Iterator[bytes]:
-        nonlocal left
-        while left:
-            if not (piece := plain.read(min(left, PIECE))):
+    def pieces(member: TarContent) -> Iterator[bytes]:
+        for at in range(0, member.size, PIECE):
+            if len(piece := member.read(PIECE)) < min(PIECE, member.size - at):
                 raise InvalidArchive("tar member is truncated")
-            left -= len(piece)
             yield piece
 
-    for _ in range(zips.MAX_MEMBERS):
-        if not (head := tars.read_head(plain.read)):
-            return
-        left = size = tars.content_size(head)
-        if tars.is_file(head):
-            yield _Member(_split(tars.head_name(head)), size, pieces)
-        plain.skip(left + -size % tars.BLOCK)
-    raise InvalidArchive(f"the archive has more than {zips.MAX_MEMBERS:,} files")
+    for member in read_tar(file, budget.left):
+        yield _Member(_split(member.name), member.size, partial(pieces, member))

@@ -66,29 +66,21 @@ def extents(
     if entry is None:
         yield Extent(cid, start, stop - start)
     else:
-        yield from _extents(store, _Node(cid, entry), (start, stop), 0)
-
-
-@dataclass(frozen=True, slots=True)
-class _Node:
-    cid: CID
-    entry: UnixfsEntry
+        yield from _extents(store, cid, entry, start, stop, 0)
 
 
 def _extents(
-    store: Blockstore, node: _Node, wanted: tuple[int, int], depth: int
+    store: Blockstore, cid: CID, entry: UnixfsEntry, start: int, stop: int, depth: int
 ) -> Iterator[Extent]:
     """Yield the extents of one node. The range is relative to its first byte."""
     if depth > MAX_DEPTH:
         raise LimitExceeded(f"file has more than {MAX_DEPTH} levels")
-    start, stop = wanted
-    data = node.entry.data
-    own = data.data or b""
+    own = entry.data.data or b""
     if start < len(own):
         piece = own[start:stop]
-        yield Extent(node.cid, start, len(piece), piece)
+        yield Extent(cid, start, len(piece), piece)
     at = len(own)
-    for link, length in zip(node.entry.links, data.blocksizes, strict=True):
+    for link, length in zip(entry.links, entry.data.blocksizes, strict=True):
         low, high = max(start - at, 0), min(stop - at, length)
         if low < high and link.cid.codec == RAW:
             yield Extent(link.cid, low, high - low)
@@ -96,7 +88,7 @@ def _extents(
             child = _file(link.cid, dag.load(store, link.cid))
             if child.size != length:
                 raise InvalidBlock(f"{link.cid} does not have the size in its parent node")
-            yield from _extents(store, _Node(link.cid, child), (low, high), depth + 1)
+            yield from _extents(store, link.cid, child, low, high, depth + 1)
         at += length
 
 
