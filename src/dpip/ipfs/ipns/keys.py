@@ -8,10 +8,10 @@ https://specs.ipfs.tech/ipns/ipns-record/#ipns-keys
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import secrets
 from typing import TYPE_CHECKING
 
-from ..cid import CID, IDENTITY, LIBP2P_KEY, multihash_of
+from ..cid import CID, IDENTITY, LIBP2P_KEY
 from ..codecs.protobuf import blob, fields, number
 from ..errors import InvalidBlock, InvalidCid, InvalidKey
 from ..multibase import decode_base58, encode_base58
@@ -22,57 +22,37 @@ if TYPE_CHECKING:
 ED25519 = 1
 
 
-@dataclass(frozen=True, slots=True)
-class PublicKey:
-    """An Ed25519 public key of 32 bytes."""
+def is_signed_by(name: CID, signature: bytes, message: bytes) -> bool:
+    """Return whether the key inside an IPNS name made the signature of the message.
 
-    raw: bytes
+    Raises InvalidKey if the name contains only a hash of the key.
+    """
+    from cryptography.exceptions import InvalidSignature
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
-    @classmethod
-    def of_name(cls, name: CID) -> PublicKey:
-        """Return the key inside an IPNS name.
-
-        Raises InvalidKey if the name contains only a hash of the key.
-        """
-        if name.hash_code != IDENTITY:
-            raise InvalidKey(
-                f"{name.encode('k')} contains only the hash of a key, not an Ed25519 key"
-            )
-        return cls(_key_data(name.digest, 32))
-
-    @property
-    def name(self) -> CID:
-        """The IPNS name and peer ID of this key."""
-        message = number(1, ED25519) + blob(2, self.raw)
-        return CID.v1(LIBP2P_KEY, multihash_of(message, IDENTITY))
-
-    def verifies(self, signature: bytes, message: bytes) -> bool:
-        """Return whether this key made the signature of the message."""
-        from cryptography.exceptions import InvalidSignature
-        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
-
-        try:
-            Ed25519PublicKey.from_public_bytes(self.raw).verify(signature, message)
-        except (InvalidSignature, ValueError):
-            return False
-        return True
+    if name.hash_code != IDENTITY:
+        raise InvalidKey(f"{name.encode('k')} contains only the hash of a key, not an Ed25519 key")
+    public = _key_data(name.digest, 32)
+    try:
+        Ed25519PublicKey.from_public_bytes(public).verify(signature, message)
+    except (InvalidSignature, ValueError):
+        return False
+    return True
 
 
 class PrivateKey:
     """An Ed25519 private key. `repr` does not show the seed."""
 
-    __slots__ = ("_key", "public")
-
     def __init__(self, key: Ed25519PrivateKey) -> None:
         self._key = key
-        self.public = PublicKey(key.public_key().public_bytes_raw())
+        self.public = key.public_key().public_bytes_raw()
+        self.name = CID.of(number(1, ED25519) + blob(2, self.public), LIBP2P_KEY, IDENTITY)
+        """The IPNS name and peer ID of this key."""
 
     @classmethod
     def generate(cls) -> PrivateKey:
         """Create a new key."""
-        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
-        return cls(Ed25519PrivateKey.generate())
+        return cls.from_seed(secrets.token_bytes(32))
 
     @classmethod
     def from_seed(cls, seed: bytes) -> PrivateKey:
@@ -89,7 +69,7 @@ class PrivateKey:
         """Parse a libp2p PrivateKey message, as `ipfs key export` writes it."""
         found = _key_data(data, 64)
         key = cls.from_seed(found[:32])
-        if key.public.raw != found[32:]:
+        if key.public != found[32:]:
             raise InvalidKey("the public key does not match the private key")
         return key
 
@@ -107,14 +87,9 @@ class PrivateKey:
             raise InvalidKey("only Ed25519 keys are supported")
         return cls(key)
 
-    @property
-    def name(self) -> CID:
-        """The IPNS name and peer ID of this key."""
-        return self.public.name
-
     def to_protobuf(self) -> bytes:
         """Return the unencrypted libp2p PrivateKey message, which Kubo can import."""
-        return number(1, ED25519) + blob(2, self._key.private_bytes_raw() + self.public.raw)
+        return number(1, ED25519) + blob(2, self._key.private_bytes_raw() + self.public)
 
     def to_pem(self) -> bytes:
         """Return the key as unencrypted PKCS#8 PEM."""

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from ..codecs import dagcbor
 from ..codecs.protobuf import blob, fields, number
 from ..errors import InvalidBlock, InvalidKey, InvalidRecord
-from .keys import PublicKey
+from .keys import is_signed_by
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -71,12 +71,20 @@ def verify(raw: bytes, name: CID, now: int | None = None) -> Record:
     """
     if len(raw) > MAX_RECORD:
         raise InvalidRecord(f"IPNS record has {len(raw)} bytes, the limit is {MAX_RECORD}")
-    message = _message(raw)
-    signature, data = message.get(8), message.get(9)
-    if not isinstance(signature, bytes) or not isinstance(data, bytes):
-        raise InvalidRecord("IPNS record has no V2 signature")
-    if not _key(message, name).verifies(signature, _V2_PREFIX + data):
-        raise InvalidRecord("IPNS record has an invalid signature")
+    try:
+        message = {field: value for field, _, value in fields(raw)}
+        signature, data = message.get(8), message.get(9)
+        if not isinstance(signature, bytes) or not isinstance(data, bytes):
+            raise InvalidRecord("IPNS record has no V2 signature")
+        # The public key is inside the name. A record may repeat it.
+        if message.get(7, b"") not in {b"", name.digest}:
+            raise InvalidRecord("the key in the IPNS record is not the Ed25519 key of its name")
+        if not is_signed_by(name, signature, _V2_PREFIX + data):
+            raise InvalidRecord("IPNS record has an invalid signature")
+    except InvalidBlock as error:
+        raise InvalidRecord(f"not an IPNS record: {error}") from None
+    except InvalidKey as error:
+        raise InvalidRecord(str(error)) from None
     record = _record(raw, message, data)
     if now is not None and record.expires <= now:
         ended = format_time(record.expires)
@@ -132,23 +140,6 @@ def parse_time(text: str) -> int:
         raise InvalidRecord(f"not a time: {text[:40]!r}")
     whole = (moment - _EPOCH) // timedelta(seconds=1)
     return whole * SECOND + int(digits.ljust(9, "0"))
-
-
-def _message(raw: bytes) -> dict[int, int | bytes]:
-    try:
-        return {field: value for field, _, value in fields(raw)}
-    except InvalidBlock as error:
-        raise InvalidRecord(f"not an IPNS record: {error}") from None
-
-
-def _key(message: dict[int, int | bytes], name: CID) -> PublicKey:
-    """Return the public key inside a name. A record may repeat it."""
-    if message.get(7, b"") not in {b"", name.digest}:
-        raise InvalidRecord("the key in the IPNS record is not the Ed25519 key of its name")
-    try:
-        return PublicKey.of_name(name)
-    except InvalidKey as error:
-        raise InvalidRecord(str(error)) from None
 
 
 def _record(raw: bytes, message: dict[int, int | bytes], data: bytes) -> Record:

@@ -7,12 +7,12 @@ connection, the request is repeated once on a new one.
 from __future__ import annotations
 
 import contextlib
-import http.client
 import queue
 import socket
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from http.client import BadStatusLine, HTTPConnection, HTTPResponse
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -42,13 +42,7 @@ class ConnectionPool:
     connects to a host and port. Raises OSError and HTTPException, as `http.client` does.
     """
 
-    def __init__(
-        self,
-        url: str,
-        *,
-        timeout: float = 30,
-        dial: Dial | None = None,
-    ) -> None:
+    def __init__(self, url: str, *, timeout: float = 30, dial: Dial | None = None) -> None:
         parts = urlsplit(url)
         if parts.scheme not in {"http", "https"} or not parts.hostname:
             raise InvalidArgument(f"{url!r} is not an http or https URL")
@@ -59,7 +53,7 @@ class ConnectionPool:
         self._prefix = parts.path.rstrip("/")
         self._timeout = timeout
         self._dial = dial or connect_by_name
-        self._idle: queue.LifoQueue[http.client.HTTPConnection] = queue.LifoQueue(MAX_IDLE)
+        self._idle: queue.LifoQueue[_Connection] = queue.LifoQueue()
         self._closed = False
 
     def close(self) -> None:
@@ -70,9 +64,7 @@ class ConnectionPool:
                 self._idle.get_nowait().close()
 
     @contextlib.contextmanager
-    def exchange(
-        self, request: HttpRequest, *, timeout: float = 0
-    ) -> Iterator[http.client.HTTPResponse]:
+    def exchange(self, request: HttpRequest, *, timeout: float = 0) -> Iterator[HTTPResponse]:
         """Send a request and yield the response, which must be read inside the `with` block.
 
         The connection is reused only if the response was read to its end.
@@ -80,19 +72,21 @@ class ConnectionPool:
         connection, response = self._send(request, timeout or self._timeout)
         try:
             yield response
+            is_reusable = response.isclosed() and not (self._closed or response.will_close)
+            if is_reusable and self._idle.qsize() < MAX_IDLE:
+                self._idle.put(connection)
+            else:
+                connection.close()
         except BaseException:
             connection.close()
             raise
-        self._release(connection, response)
 
-    def _send(
-        self, request: HttpRequest, timeout: float
-    ) -> tuple[http.client.HTTPConnection, http.client.HTTPResponse]:
-        reused = self._idle_connection()
-        if reused is not None:
+    def _send(self, request: HttpRequest, timeout: float) -> tuple[_Connection, HTTPResponse]:
+        with contextlib.suppress(queue.Empty):
+            reused = self._idle.get_nowait()
             try:
                 return reused, self._ask(reused, request, timeout)
-            except (http.client.BadStatusLine, BrokenPipeError, ConnectionResetError):
+            except (BadStatusLine, BrokenPipeError, ConnectionResetError):
                 reused.close()
         fresh = _Connection(self._host, self._port, timeout, self._dial, self._tls)
         try:
@@ -101,9 +95,7 @@ class ConnectionPool:
             fresh.close()
             raise
 
-    def _ask(
-        self, connection: http.client.HTTPConnection, request: HttpRequest, timeout: float
-    ) -> http.client.HTTPResponse:
+    def _ask(self, connection: _Connection, request: HttpRequest, timeout: float) -> HTTPResponse:
         if connection.sock is not None:
             connection.sock.settimeout(timeout)
         body = request.body() if request.body is not None else None
@@ -118,30 +110,13 @@ class ConnectionPool:
                 raise
         return connection.getresponse()
 
-    def _idle_connection(self) -> http.client.HTTPConnection | None:
-        try:
-            return self._idle.get_nowait()
-        except queue.Empty:
-            return None
-
-    def _release(
-        self, connection: http.client.HTTPConnection, response: http.client.HTTPResponse
-    ) -> None:
-        if self._closed or response.will_close or not response.isclosed():
-            connection.close()
-            return
-        try:
-            self._idle.put_nowait(connection)
-        except queue.Full:
-            connection.close()
-
 
 def connect_by_name(host: str, port: int, seconds: float) -> socket.socket:
     """Connect to a host by the system's name resolution. Raises OSError."""
     return socket.create_connection((host, port), seconds)
 
 
-class _Connection(http.client.HTTPConnection):
+class _Connection(HTTPConnection):
     """A connection that uses `dial`. Host header and certificate check use the host name."""
 
     def __init__(
