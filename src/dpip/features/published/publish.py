@@ -129,17 +129,12 @@ class Publisher:
         """Close the database."""
         self._database.close()
 
-    @property
-    def name(self) -> CID:
-        """The IPNS name of the index."""
-        return self._key.name
-
     def head(self) -> PublishedHead | None:
         """Return the last published head, or None."""
         root, record = self._row("SELECT root, record FROM head")
         if root is None or record is None:
             return None
-        return PublishedHead(CID(root), ipns.verify(record, self.name))
+        return PublishedHead(CID(root), ipns.verify(record, self._key.name))
 
     @property
     def lifetime(self) -> int:
@@ -228,14 +223,15 @@ class Publisher:
         """Add pending projects to the root, and sign it."""
         (raw,) = self._row("SELECT root FROM head")
         pending = self._database.execute("SELECT 1 FROM pending LIMIT 1").fetchone()
-        if raw is not None and pending is None:
-            if only_changed and (head := self.head()):
-                return self.renew(now) or head
-            return self._sign(CID(raw), now, self._next_sequence(now, above))
-        root = self._write_root(CID(raw) if raw is not None else None)
-        self._database.execute("DELETE FROM pending")
-        self._flush_and_pin(root)
-        return self._sign(root, now, self._next_sequence(now, above))
+        root = None if raw is None else CID(raw)
+        if root is None or pending is not None:
+            root = self._write_root(root)
+            self._database.execute("DELETE FROM pending")
+            self._flush_and_pin(root)
+        elif only_changed and (head := self.head()):
+            return self.renew(now) or head
+        (sequence,) = self._row("SELECT sequence FROM head")
+        return self._sign(root, now, ipns.next_sequence(max(sequence, above), now))
 
     def _write_root(self, before: CID | None) -> CID:
         directory = Directory(self._blocks, before)
@@ -255,9 +251,6 @@ class Publisher:
     def _flush_and_pin(self, root: CID) -> None:
         self._blocks.flush()
         self._pin(root)
-
-    def _next_sequence(self, now: int, above: int) -> int:
-        return ipns.next_sequence(max(self._row("SELECT sequence FROM head")[0], above), now)
 
     def _sign(self, root: CID, now: int, sequence: int) -> PublishedHead:
         record = ipns.create(

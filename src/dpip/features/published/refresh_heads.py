@@ -200,16 +200,11 @@ def _row(settings: Settings, kind: str, index: Subscription) -> dict[str, Any]:
     }
 
 
-def main(home: Path) -> int:
+def main(home: Path) -> None:
     """Refresh, unless another process already does."""
-
-    try:
-        with FileLock(Home(home).refresh_lock, timeout=0):
-            refresh(settings.load({"home": home}))
-    except Timeout:
-        return 0
-    return 0
+    with contextlib.suppress(Timeout), FileLock(Home(home).refresh_lock, timeout=0):
+        refresh(settings.load({"home": home}))
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1])))
+    main(Path(sys.argv[1]))

@@ -159,8 +159,6 @@ class PublishedService(Service):
 
 def head_names(settings: Settings) -> Iterator[CID]:
     """Yield the IPNS names of the indexes that a home publishes or follows."""
-    names = Home(settings.home).published_names()
-    if settings.followed_indexes:
-        names += ipns_names(settings.followed_indexes)
+    names = Home(settings.home).published_names() + ipns_names(settings.followed_indexes)
     for name in dict.fromkeys(names):
         yield parse_name(name)

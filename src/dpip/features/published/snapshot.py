@@ -105,8 +105,7 @@ def _write_index(
         link = tree.write_project(store, page, by_name)
         directory.set(name, link.cid, link.tsize)
     for name, content in root_files(files).items():
-        link = tree.put_file(store, content)
-        directory.set(name, link.cid, link.tsize)
+        tree.add_file(directory, store, name, content)
     return directory.write().cid
 
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.ipfs import WritableBlockstore
-    from dpip.simple.model import File, Project
+    from dpip.simple.model import Project
 
 
 PAGE = "index.html"
@@ -59,17 +59,12 @@ class PublishedFile:
 
 def published_page(project: Project, stored: Mapping[str, PublishedFile]) -> Project:
     """Return the page as published: only stored files, with relative links."""
-    files = tuple(
-        _with_relative_url(file, stored[file.filename])
-        for file in project.files
-        if file.filename in stored
-    )
-    return replace(project, files=files)
-
-
-def _with_relative_url(file: File, stored: PublishedFile) -> File:
-    metadata = None if stored.metadata is None else (file.core_metadata or {})
-    return structs.replace(file, url=file.filename, core_metadata=metadata)
+    files = []
+    for file in project.files:
+        if beside := stored.get(file.filename):
+            metadata = None if beside.metadata is None else (file.core_metadata or {})
+            files.append(structs.replace(file, url=file.filename, core_metadata=metadata))
+    return replace(project, files=tuple(files))
 
 
 def write_project(
@@ -78,17 +73,18 @@ def write_project(
     """Write a project's directory and return the link to it."""
     page = published_page(project, stored)
     directory = Directory(store)
-    _add(directory, store, PAGE, encode_html_page(page))
-    _add(directory, store, JSON_PAGE, encode_json_page(page))
+    add_file(directory, store, PAGE, encode_html_page(page))
+    add_file(directory, store, JSON_PAGE, encode_json_page(page))
     for file in page.files:
         archive = stored[file.filename]
         directory.set(file.filename, archive.cid, archive.tsize)
         if archive.metadata is not None:
-            _add(directory, store, f"{file.filename}.metadata", archive.metadata)
+            add_file(directory, store, f"{file.filename}.metadata", archive.metadata)
     return directory.write()
 
 
-def _add(directory: Directory, store: WritableBlockstore, name: str, data: bytes) -> None:
+def add_file(directory: Directory, store: WritableBlockstore, name: str, data: bytes) -> None:
+    """Store a small file as an entry of a directory."""
     link = put_file(store, data)
     directory.set(name, link.cid, link.tsize)
 
@@ -108,36 +104,21 @@ def encode_names(names: Iterable[str]) -> bytes:
     return b"".join(encode_html_entry(ProjectEntry(name)) for name in names)
 
 
-@dataclass(frozen=True, slots=True)
-class PageLeaf:
-    """A stored leaf block of the root page; `length` in bytes."""
-
-    cid: CID
-    length: int
-
-    @classmethod
-    def of_row(cls, cid: bytes, length: int) -> PageLeaf:
-        """Return a leaf from its database row."""
-        return cls(CID(cid), length)
-
-
-def put_leaf(store: WritableBlockstore, data: bytes) -> PageLeaf:
-    """Store a leaf block of the root page."""
+def put_leaf(store: WritableBlockstore, data: bytes) -> tuple[CID, int]:
+    """Store a leaf block of the root page; return its CID and its length in bytes."""
     cid = CID.of(data)
     store.put([Block(cid, data)])
-    return PageLeaf(cid, len(data))
+    return cid, len(data)
 
 
-def root_page(store: WritableBlockstore, lines: Sequence[PageLeaf]) -> Link:
+def root_page(store: WritableBlockstore, lines: Sequence[tuple[CID, int]]) -> Link:
     """Write the nodes that join header, lines and footer."""
-    parts = [put_leaf(store, HEAD), *lines, put_leaf(store, TAIL)]
     leaves, at = [], 0
-    for part in parts:
-        leaves.append(Leaf(part.cid, at, part.length))
-        at += part.length
-    nodes: list[Block] = []
-    file = layout(leaves, sink=nodes.append)
-    store.put(nodes)
+    for cid, length in (put_leaf(store, HEAD), *lines, put_leaf(store, TAIL)):
+        leaves.append(Leaf(cid, at, length))
+        at += length
+    file = layout(leaves)
+    store.put(file.nodes)
     return Link(file.cid, "", file.tsize)
 
 
@@ -180,7 +161,7 @@ class RootPage:
     def write(self) -> Link:
         """Write the nodes that join the leaves; return the link to the page."""
         rows = self._database.execute("SELECT cid, length FROM leaves ORDER BY last")
-        return root_page(self._store, [PageLeaf.of_row(*row) for row in rows])
+        return root_page(self._store, [(CID(cid), length) for cid, length in rows])
 
     def _rewrite_from(self, name: str) -> str:
         """Rewrite the leaves from `name` to the next existing boundary; return that boundary."""
@@ -217,7 +198,5 @@ class RootPage:
         return last
 
     def _put(self, last: str, names: list[str]) -> None:
-        part = put_leaf(self._store, encode_names(names))
-        self._database.execute(
-            "REPLACE INTO leaves VALUES (?,?,?)", (last, part.cid.raw, part.length)
-        )
+        cid, length = put_leaf(self._store, encode_names(names))
+        self._database.execute("REPLACE INTO leaves VALUES (?,?,?)", (last, cid.raw, length))
