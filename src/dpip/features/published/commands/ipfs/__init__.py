@@ -24,4 +24,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises DpipError."""
     with with_file_errors():
-        return int(args.act(args))
+        args.act(args)
+    return 0

@@ -36,7 +36,7 @@ def declare(actions: Actions) -> None:
     )
 
 
-def run(args: argparse.Namespace) -> int:
+def run(args: argparse.Namespace) -> None:
     """Add the files; print a line for each."""
     for path in args.files:
         if path.is_dir():
@@ -60,4 +60,3 @@ def run(args: argparse.Namespace) -> int:
             text = str(file.cid) if args.quiet else f"added {file.cid} {path.name}"
             print_value(args, value, text)
     kubo.update_daemon(home_settings(), "added to this home")
-    return 0

@@ -35,7 +35,7 @@ def declare(actions: Actions) -> None:
     )
 
 
-def import_(args: argparse.Namespace) -> int:
+def import_(args: argparse.Namespace) -> None:
     """Store the blocks of CAR files, and pin the roots that the files contain."""
     with ipfs_content.opened(home_settings()) as store:
         for path in args.files:
@@ -47,10 +47,9 @@ def import_(args: argparse.Namespace) -> int:
             roots = [str(root) for root in reader.roots]
             print_value(args, {"Roots": roots}, "\n".join(roots))
     kubo.update_daemon(home_settings(), "imported into this home")
-    return 0
 
 
-def export(args: argparse.Namespace) -> int:
+def export(args: argparse.Namespace) -> None:
     """Write a CAR file."""
     if args.output is not None:
         output.check(args.output)
@@ -62,4 +61,3 @@ def export(args: argparse.Namespace) -> int:
         else:
             with output.OutputFile(args.output) as file:
                 file.writelines(pieces)
-    return 0

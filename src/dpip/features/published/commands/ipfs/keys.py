@@ -44,42 +44,37 @@ def _keys() -> Keystore:
     return ipfs_content.keys(home_settings())
 
 
-def gen(args: argparse.Namespace) -> int:
+def gen(args: argparse.Namespace) -> None:
     """Create a key and print its IPNS name."""
     name = _keys().generate(args.name).name.encode("k")
     print_value(args, {"Name": args.name, "Id": name}, name)
-    return 0
 
 
-def list_(args: argparse.Namespace) -> int:
+def list_(args: argparse.Namespace) -> None:
     """List the keys, creating `self` if it does not exist."""
     keys = _keys()
     keys.get("self")
     for label, key in keys:
         name = key.name.encode("k")
         print_value(args, {"Name": label, "Id": name}, f"{name} {label}" if args.long else label)
-    return 0
 
 
-def import_(args: argparse.Namespace) -> int:
+def import_(args: argparse.Namespace) -> None:
     """Import a key. Raises InvalidArgument if the name is taken."""
     keys = _keys()
     key = PrivateKey.from_protobuf(args.file.read_bytes())
     keys.put(args.name, key)
     print_value(args, {"Name": args.name, "Id": key.name.encode("k")}, key.name.encode("k"))
-    return 0
 
 
-def export(args: argparse.Namespace) -> int:
+def export(args: argparse.Namespace) -> None:
     """Export a key, unencrypted, in the format that Kubo imports too."""
     target = args.output or Path(f"{args.name}.key")
     output.write(target, _keys().get(args.name).to_protobuf(), private=True)
     output.report(target, format_value(args, {"Name": args.name, "File": str(target)}, str(target)))
-    return 0
 
 
-def remove(args: argparse.Namespace) -> int:
+def remove(args: argparse.Namespace) -> None:
     """Delete a key."""
     _keys().remove(args.name)
     print_value(args, {"Name": args.name}, args.name)
-    return 0

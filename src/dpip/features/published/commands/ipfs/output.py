@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def action(
-    actions: Actions, name: str, act: Callable[[argparse.Namespace], int], summary: str
+    actions: Actions, name: str, act: Callable[[argparse.Namespace], None], summary: str
 ) -> argparse.ArgumentParser:
     """Declare a command with `--home` and `--json`, and return its parser."""
     parser = actions.add_parser(name, help=summary)

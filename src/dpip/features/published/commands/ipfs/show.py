@@ -35,7 +35,7 @@ def declare(actions: Actions) -> None:
         )
 
 
-def cat(args: argparse.Namespace) -> int:
+def cat(args: argparse.Namespace) -> None:
     """Write a file to standard output."""
     with reading.opened(home_settings(), args.path) as store:
         if place := inside.find(store, args.path):
@@ -43,18 +43,16 @@ def cat(args: argparse.Namespace) -> int:
         else:
             pieces = unixfs.read(store, resolve_path(store, args.path))
         sys.stdout.buffer.writelines(pieces)
-    return 0
 
 
-def ls(args: argparse.Namespace) -> int:
+def ls(args: argparse.Namespace) -> None:
     """List a directory: CID, size of everything below, name. Chunks of a file have no name."""
     with reading.opened(home_settings(), args.path) as store:
         if place := inside.find(store, args.path):
             inside.ls(args, store, place)
-            return 0
+            return
         entry = unixfs.load(store, resolve_path(store, args.path))
         pieces = entry.links if entry.kind is Kind.FILE else ()
         for link in pieces or unixfs.entries(store, entry):
             value = {"Name": link.name, "Hash": str(link.cid), "Size": link.tsize}
             print_value(args, value, f"{link.cid} {link.tsize} {link.name}")
-    return 0
