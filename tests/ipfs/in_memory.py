@@ -13,7 +13,7 @@ from dpip.ipfs import ipns
 from dpip.ipfs.archive.store import StoredArchive, _is_filename, check_names
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.ipns.record_stores import RecordStore
+from dpip.ipfs.ipns.record_stores import DiskRecords
 
 
 class MemoryArchives:
@@ -52,7 +52,7 @@ class MemoryArchives:
         return ()
 
 
-class MemoryRecords:
+class MemoryRecords(DiskRecords):
     """IPNS records in a dictionary."""
 
     def __init__(self) -> None:
@@ -66,7 +66,7 @@ class MemoryRecords:
         except KeyError:
             raise NotFound(f"no IPNS record for {name.encode('k')}") from None
 
-    def put(self, name: CID, raw: bytes, now: int) -> ipns.Record:
+    def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> ipns.Record:
         """Store a record if it is better than the existing one. Raises InvalidRecord."""
         record = ipns.verify(raw, name, now)
         with self._lock:
@@ -76,7 +76,7 @@ class MemoryRecords:
             return best or record
 
 
-def has_record(records: RecordStore, name: CID) -> bool:
+def has_record(records: DiskRecords, name: CID) -> bool:
     try:
         records.get(name)
     except NotFound:

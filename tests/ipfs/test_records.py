@@ -9,7 +9,7 @@ from tests.ipfs.in_memory import MemoryRecords, has_record
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import InvalidRecord, NotFound
 from dpip.ipfs.ipns.keys import PrivateKey
-from dpip.ipfs.ipns.record_stores import DiskRecords, RecordStore
+from dpip.ipfs.ipns.record_stores import DiskRecords
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -24,10 +24,10 @@ def signed(sequence: int, lifetime: int = ipns.DEFAULT_LIFETIME) -> bytes:
 
 class RecordStoreConformance:
     @pytest.fixture
-    def records(self, tmp_path: Path) -> RecordStore:
+    def records(self, tmp_path: Path) -> DiskRecords:
         raise NotImplementedError
 
-    def test_keeps_the_best(self, records: RecordStore) -> None:
+    def test_keeps_the_best(self, records: DiskRecords) -> None:
         with pytest.raises(NotFound):
             records.get(KEY.name)
         assert records.put(KEY.name, signed(2), NOW).sequence == 2
@@ -35,7 +35,7 @@ class RecordStoreConformance:
         assert records.put(KEY.name, signed(3), NOW).raw == signed(3)
         assert records.get(KEY.name).raw == signed(3)
 
-    def test_invalid_records_are_refused(self, records: RecordStore) -> None:
+    def test_invalid_records_are_refused(self, records: DiskRecords) -> None:
         for raw in (b"", signed(1)[:-1], signed(1, lifetime=0)):
             with pytest.raises(InvalidRecord):
                 records.put(KEY.name, raw, NOW)
@@ -48,13 +48,13 @@ class RecordStoreConformance:
 
 class TestMemoryRecords(RecordStoreConformance):
     @pytest.fixture
-    def records(self, tmp_path: Path) -> RecordStore:
+    def records(self, tmp_path: Path) -> DiskRecords:
         return MemoryRecords()
 
 
 class TestDiskRecords(RecordStoreConformance):
     @pytest.fixture
-    def records(self, tmp_path: Path) -> RecordStore:
+    def records(self, tmp_path: Path) -> DiskRecords:
         return DiskRecords(tmp_path / "ipns")
 
     def test_records_persist_and_damaged_ones_are_replaced(self, tmp_path: Path) -> None:

@@ -64,7 +64,7 @@ def test_published_index_is_readable_from_its_head(store: Counting, publisher: P
     assert publisher.head() is None
     head = publisher.publish([change(store, "flask"), change(store, "click")], NOW)
     assert head.record.value == f"/ipfs/{head.root}"
-    assert ipns.verify(head.record.raw, publisher.name, NOW).sequence == FIRST
+    assert ipns.verify(head.record.raw, PrivateKey.from_seed(bytes(32)).name, NOW).sequence == FIRST
     assert read(store, head.root, "flask/flask-1-py3-none-any.whl") == b"flask 1"
     assert b"click-1-py3-none-any.whl" in read(store, head.root, "click/index.html")
     listing = read(store, head.root, "index.html")

@@ -179,7 +179,7 @@ def test_an_unknown_kind_of_member_is_refused() -> None:
 
 def test_truncated_and_damaged_streams_are_rejected() -> None:
     stream = zlib.compress(made.text(1), 6)[2:-4]
-    assert bytes(inflate(memoryview(stream), Budget(10**6)).content) == made.text(1)
+    assert bytes(inflate(memoryview(stream), Budget(10**6))[0]) == made.text(1)
     for bad in (stream[:-5], b"\xff" + stream, b""):
         with pytest.raises(InvalidArchive):
             inflate(memoryview(bad), Budget(10**6))

@@ -143,7 +143,7 @@ def test_rebuild_detects_a_changed_encoder(
     from dpip.ipfs.recipes import encoders
 
     store, imported = made.round_trip(made.wheel(level=6))
-    monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.Zlib(1))
+    monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.ALL["zlib:1"])
     with pytest.raises(ContentMismatch):
         rebuild(store.get, imported, lambda piece: None)
     monkeypatch.delitem(encoders.ALL, "zlib:6")

@@ -24,7 +24,6 @@ import mmap
 import os
 import tempfile
 import threading
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -221,8 +220,10 @@ class Archives:
         """Make the complete file from the recipe, and put it into `files`."""
         if archive.recipe is None:
             raise NotFound(f"the only copy of {archive.filename} is gone")
-        with self._scratch_file() as part:
-            with part.open("wb") as file:
+        handle, name = tempfile.mkstemp(dir=self.files.scratch, prefix="making-")
+        part = Path(name)
+        try:
+            with os.fdopen(handle, "wb") as file:
                 about = exporter.rebuild(self.store.get, archive.recipe, file.write)
             # `rebuild` has compared the bytes with the hash that the recipe states. Only the index
             # says that this recipe belongs to this archive, so that is checked, too.
@@ -230,6 +231,8 @@ class Archives:
                 raise ContentMismatch(f"the recipe of {archive.filename} is of another file")
             with store_errors(part):
                 return self.files.put(part, archive.sha256, archive.filename)
+        finally:
+            part.unlink(missing_ok=True)
 
     def _import(
         self, whole: StoredArchive, search: Search | None, *, split: bool = True
@@ -271,15 +274,6 @@ class Archives:
             f"SELECT {FIELDS} FROM archives WHERE {column} = ? ORDER BY id DESC LIMIT 1", value
         )
         return None if row is None else _archive(row)
-
-    @contextmanager
-    def _scratch_file(self) -> Iterator[Path]:
-        handle, name = tempfile.mkstemp(dir=self.files.scratch, prefix="making-")
-        os.close(handle)
-        try:
-            yield Path(name)
-        finally:
-            Path(name).unlink(missing_ok=True)
 
 
 def _archive(row: tuple[int, bytes, str, int, bytes, bytes, bytes | None, int]) -> Archive:

@@ -161,7 +161,23 @@ def plan_removal(
     kept_files = sum(_whole_size(archives, archive) for archive in kept)
     kept_blocks = _size_in_packs(archives.store, marks.seen)
     space = limit * FILL - new_files - kept_files - kept_blocks
-    made.archives = _archives_to_remove(archives, marks, candidates, space, limit)
+    is_full = False
+    # Times of use are whole seconds, so many are equal. Of those, the one added last is the newest.
+    for archive in sorted(candidates, key=lambda one: (one.used, one.id), reverse=True):
+        # Once it is full, an older archive does not stay in place of a newer one, however small.
+        if not is_full:
+            new = marks.keep(archive.root)
+            cost = _whole_size(archives, archive) + _size_in_packs(archives.store, new)
+            if cost <= space:
+                space -= cost
+                continue
+            # It was marked only to learn its cost.
+            marks.seen.difference_update(new)
+            # An archive that would not fit into an empty store says nothing about the space that
+            # is left. One wheel of 3 GB must not push everything older out of a store of 2 GB.
+            is_full = cost <= limit * FILL
+        made.archives.append(archive)
+    made.archives.reverse()
     # Find the blocks that only the removed archives use. That needs a copy of the marks, because
     # `remove_unpinned` would take an archive that is marked in `marks` for a pinned one.
     reached = ReachableBlocks(archives.store)
@@ -208,34 +224,6 @@ def enforce_limit(
         compact(archives.store, dead=DEAD, pause=pause)
     after = store_size(archives)
     return LimitResult(removed, before - after, after, made.protected)
-
-
-def _archives_to_remove(
-    archives: Archives, marks: ReachableBlocks, candidates: list[Archive], space: float, limit: int
-) -> list[Archive]:
-    """Mark the most recently used archives that fit; return the others, oldest first."""
-    gone: list[Archive] = []
-    is_full = False
-    # Times of use are whole seconds, so many are equal. Of those, the one added last is the newest.
-    for archive in sorted(candidates, key=lambda one: (one.used, one.id), reverse=True):
-        if is_full:
-            # Even if it is small enough: an older archive does not stay in place of a newer one.
-            gone.append(archive)
-            continue
-        new = marks.keep(archive.root)
-        cost = _whole_size(archives, archive) + _size_in_packs(archives.store, new)
-        if cost <= space:
-            space -= cost
-            continue
-        # It was marked only to learn its cost.
-        marks.seen.difference_update(new)
-        gone.append(archive)
-        # An archive that would not fit into an empty store says nothing about the space that is
-        # left. One wheel of 3 GB must not push everything older out of a store of 2 GB.
-        could_ever_fit = cost <= limit * FILL
-        if could_ever_fit:
-            is_full = True
-    return gone[::-1]
 
 
 def _whole_size(archives: Archives, archive: Archive) -> int:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from ..blockstore import Blockstore
-    from ..ipns.record_stores import RecordStore
+    from ..ipns.record_stores import DiskRecords
     from .formats import ResponseFormat
     from .request import ContentPath, GatewayRequest
 
@@ -37,7 +37,7 @@ class ContentSource:
     """
 
     store: Blockstore
-    records: RecordStore
+    records: DiskRecords
     clock: Callable[[], int] = time.time_ns
     dns: DnsLinks | None = None
     other_url: Callable[[CID], str | None] = lambda _: None

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from ..blockstore import Blockstore
-    from ..ipns.record_stores import RecordStore
+    from ..ipns.record_stores import DiskRecords
 
 RECORD = "application/vnd.ipfs.ipns-record"
 NDJSON = "application/x-ndjson"
@@ -62,11 +62,11 @@ class DelegatedRouter:
     """Answers requests below `/routing/v1/`.
 
     `peer` returns the address of this node, if it is known. `keep` stores an IPNS record that a
-    client sends, like `RecordStore.put`. `clock` returns nanoseconds since 1970.
+    client sends, like `DiskRecords.put`. `clock` returns nanoseconds since 1970.
     """
 
     store: Blockstore
-    records: RecordStore
+    records: DiskRecords
     peer: Callable[[], RoutingPeer | None]
     keep: Callable[[CID, bytes, int], object]
     clock: Callable[[], int] = time.time_ns

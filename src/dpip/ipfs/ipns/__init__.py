@@ -1,14 +1,14 @@
 """Names that can point to new content: IPNS keys and signed records, and DNSLink.
 
 `create` signs a record with a `PrivateKey`, `verify` checks one against a name, and `best` chooses
-among several. A `Keystore` keeps the keys, and a `RecordStore` the best record of each name. Times
+among several. A `Keystore` keeps the keys, and `DiskRecords` the best record of each name. Times
 are nanoseconds since the epoch, and are always arguments.
 """
 
 from .dnslink import DnsLinks, is_domain
 from .keys import PrivateKey, parse_name, peer_id
 from .keystore import SELF, Keystore
-from .record_stores import DiskRecords, RecordStore
+from .record_stores import DiskRecords
 from .records import (
     DEFAULT_LIFETIME,
     DEFAULT_TTL,
@@ -36,7 +36,6 @@ __all__ = [
     "Keystore",
     "PrivateKey",
     "Record",
-    "RecordStore",
     "best",
     "create",
     "format_time",

@@ -1,9 +1,9 @@
-"""Stores for IPNS records: the best known record of each name."""
+"""Store for IPNS records: the best known record of each name."""
 
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from filelock import FileLock
 
@@ -19,25 +19,6 @@ if TYPE_CHECKING:
 
 
 _FILES = "k*.ipns-record"
-
-
-class RecordStore(Protocol):
-    """Stores one verified record for each name.
-
-    - `put` verifies the record. It returns the stored one, which is the old one if `records.best`
-      prefers it. Raises InvalidRecord.
-    - `get` returns the record as it was stored, even if it has expired, or raises NotFound.
-    """
-
-    def get(self, name: CID) -> records.Record:
-        """Return the record of a name."""
-        ...
-
-    def put(self, name: CID, raw: bytes, now: int) -> records.Record:
-        """Store a record if it is better than the existing one."""
-        ...
-
-
 MAX_GUESTS = 1024
 
 
@@ -53,7 +34,7 @@ class DiskRecords:
         self._guests = directory / "guests"
 
     def get(self, name: CID) -> records.Record:
-        """Return the record of a name, or raise NotFound."""
+        """Return the record of a name, even if it has expired, or raise NotFound."""
         record = records.best(self._found(name).values())
         if record is None:
             raise NotFound(f"no IPNS record for {name.encode('k')}")
@@ -62,7 +43,7 @@ class DiskRecords:
     def put(self, name: CID, raw: bytes, now: int, *, guest: bool = False) -> records.Record:
         """Store a record if it is better than the existing one. Raises InvalidRecord.
 
-        A guest's record also replaces an older one that is not from a guest.
+        Returns the best one. A guest's record also replaces an older one that is not from a guest.
         """
         record = records.verify(raw, name, now)
         self._directory.mkdir(parents=True, exist_ok=True)

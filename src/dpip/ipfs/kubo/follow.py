@@ -18,7 +18,7 @@ from ..ipns.records import SECOND
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from ..ipns.record_stores import RecordStore
+    from ..ipns.record_stores import DiskRecords
     from .rpc import Kubo
 
 POLL_INTERVAL = 1.0
@@ -31,7 +31,7 @@ class NameFollower:
     """Stores new records of IPNS names. Call `step` every `POLL_INTERVAL` seconds."""
 
     def __init__(
-        self, kubo: Kubo, records: RecordStore, *, clock: Callable[[], int] = time.time_ns
+        self, kubo: Kubo, records: DiskRecords, *, clock: Callable[[], int] = time.time_ns
     ) -> None:
         self._kubo = kubo
         self._records = records

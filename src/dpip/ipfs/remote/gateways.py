@@ -94,16 +94,8 @@ class DirectHttp:
         self._connections.close()
 
 
-class Remote(Protocol):
-    """A gateway, or anything else that has blocks and IPNS records. Methods raise IpfsError."""
-
-    def get(self, cid: CID) -> bytes:
-        """Return the verified data of a block."""
-        ...
-
-    def size(self, cid: CID) -> int:
-        """Return a block's length in bytes."""
-        ...
+class Remote(Blockstore, Protocol):
+    """A gateway, or anything else that has verified blocks and IPNS records. Raises IpfsError."""
 
     def records(self, name: str) -> list[bytes]:
         """Return IPNS records for a name, unverified."""
@@ -114,7 +106,7 @@ class Remote(Protocol):
         ...
 
 
-class GatewayClient:
+class GatewayClient(Blockstore):
     """One trustless gateway as a `Remote`. Thread-safe.
 
     All methods raise NotFound, Unavailable and, for wrong data, ContentMismatch.

@@ -66,15 +66,16 @@ def extents(
     if entry is None:
         yield Extent(cid, start, stop - start)
     else:
-        yield from _extents(store, cid, entry, start, stop, 0)
+        yield from _extents(store, cid, entry, (start, stop), 0)
 
 
 def _extents(
-    store: Blockstore, cid: CID, entry: UnixfsEntry, start: int, stop: int, depth: int
+    store: Blockstore, cid: CID, entry: UnixfsEntry, wanted: tuple[int, int], depth: int
 ) -> Iterator[Extent]:
     """Yield the extents of one node. The range is relative to its first byte."""
     if depth > MAX_DEPTH:
         raise LimitExceeded(f"file has more than {MAX_DEPTH} levels")
+    start, stop = wanted
     own = entry.data.data or b""
     if start < len(own):
         piece = own[start:stop]
@@ -88,7 +89,7 @@ def _extents(
             child = _file(link.cid, dag.load(store, link.cid))
             if child.size != length:
                 raise InvalidBlock(f"{link.cid} does not have the size in its parent node")
-            yield from _extents(store, link.cid, child, low, high, depth + 1)
+            yield from _extents(store, link.cid, child, (low, high), depth + 1)
         at += length
 
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from dpip.ipfs import CID
-    from dpip.ipfs.ipns import RecordStore
+    from dpip.ipfs.ipns import DiskRecords
     from koinode import BundleCache
 
 log = logging.getLogger(__name__)
@@ -62,7 +62,7 @@ class IndexHeads:
 
     def __init__(
         self,
-        records: RecordStore,
+        records: DiskRecords,
         names: Callable[[], Iterable[CID]],
         clock: Callable[[], int],
     ) -> None:
