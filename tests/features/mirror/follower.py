@@ -11,7 +11,6 @@ from tests.cache.homes import Mirror
 
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.scope import MirrorScope, fingerprint
-from dpip.features.mirror.sync.due import RetryDelays
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.mirror.sync.sync import Sync, SyncLimits, SyncRound
 
@@ -49,7 +48,7 @@ class Follower:
                 archives=m.archives,
                 downloader=m.downloader,
                 now=m.clock,
-                limits=SyncLimits(max_wait=patience, retry_delays=RetryDelays(first=1), **limits),
+                limits=SyncLimits(max_wait=patience, **limits),
             )
             try:
                 return await work.run()

@@ -8,11 +8,11 @@ from dpip.features.mirror.sync.due import (
     MIN_CONFIRMATIONS,
     FollowedProject,
     PageSummary,
-    RetryDelays,
     SyncItem,
     compare,
     is_absence_confirmed,
     judge_page,
+    retry_delay,
 )
 from dpip.simple.model import ProjectEntry
 
@@ -109,5 +109,4 @@ def test_contradictory_404_must_be_confirmed() -> None:
 
 
 def test_retry_delays_double_up_to_the_maximum() -> None:
-    pauses = RetryDelays(first=1, max=10)
-    assert [pauses.after(n) for n in (1, 2, 3, 4, 5, 5000)] == [1, 2, 4, 8, 10, 10]
+    assert [retry_delay(n) for n in (1, 2, 3, 4, 13, 5000)] == [1, 2, 4, 8, 3600, 3600]

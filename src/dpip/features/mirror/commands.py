@@ -137,7 +137,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     table: dict[str, Any] = {
         "allow": args.allow,
         "deny": args.deny,
-        "requirements": [_absolute(path) for path in args.requirements],
+        "requirements": [str(Path(path).absolute()) for path in args.requirements],
         "with-dependencies": bool(args.with_dependencies or args.requirements) and not args.no_deps,
         "latest": args.latest,
         "pythons": args.python,
@@ -173,10 +173,6 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     return 0
 
 
-def _absolute(path: str) -> str:
-    return str(Path(path).absolute())
-
-
 def _sync(config: Settings, args: argparse.Namespace) -> int:
     limits = SyncLimits(workers=max(1, args.workers), recheck=args.recheck)
     mirror.read(config.home)
@@ -185,7 +181,8 @@ def _sync(config: Settings, args: argparse.Namespace) -> int:
             code = _one_round(config, limits, args)
             if args.follow is None:
                 return code
-            _sleep(args.follow)
+            sys.stdout.flush()
+            time.sleep(args.follow)
 
 
 @contextlib.contextmanager
@@ -202,11 +199,6 @@ def _index_for_node(url: str | None) -> Iterator[None]:
         del os.environ["DPIP_INDEX_URL"]
         if before is not None:
             os.environ["DPIP_INDEX_URL"] = before
-
-
-def _sleep(period: float) -> None:
-    sys.stdout.flush()
-    time.sleep(period)
 
 
 def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -> int:
@@ -231,7 +223,7 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
     if done.from_peers:
         lines[0] += f"; {done.from_peers} from peers, {format_size(done.bytes_saved)} saved"
     _add_head(config, answer, lines)
-    _say(answer, lines, as_json=args.json)
+    print_result(answer, *lines, as_json=args.json, is_prose=True)
     return 0 if covered.complete and not done.problems else 1
 
 
@@ -260,7 +252,7 @@ def _status(config: Settings, *, as_json: bool) -> int:
     _add_head(config, answer, lines)
     lines += [f"failing: {one.name}: {one.problem} ({one.failures} times)" for one in failing]
     lines += [f"missing: {one.filename}" for one in missing]
-    _say(answer, lines, as_json=as_json)
+    print_result(answer, *lines, as_json=as_json, is_prose=True)
     return 0 if covered.complete else 1
 
 
@@ -301,7 +293,3 @@ def _lines(covered: Coverage) -> list[str]:
         )
     lines = [f"{health}: {projects}", files]
     return [*lines, f"gone: {gone}"] if gone else lines
-
-
-def _say(answer: dict[str, Any], lines: list[str], *, as_json: bool) -> None:
-    print_result(answer, *lines, as_json=as_json, is_prose=True)

@@ -53,24 +53,21 @@ def find_closure(
     Projects with other sources are never requested from upstream, not even by a build.
     `installs` are the requirements that are installed together. Raises DpipError if upstream fails.
     """
-    upstream, filters = upstream_of(settings), config.filters
-    targets = list(_targets(filters.pythons, filters.platforms))
+    upstream = upstream_of(settings)
     directory = Home(settings.home).resolver_cache
     directory.mkdir(parents=True, exist_ok=True)
     routes = routes_at(settings.home)
     places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
     engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
     with contextlib.closing(engine):
-        return _find(engine, config.roots, installs, targets, filters.latest or 1)
+        return _find(engine, config, installs)
 
 
 def _find(
-    engine: Resolver,
-    roots: Sequence[str],
-    installs: Sequence[Inputs],
-    targets: Sequence[tuple[str, Target]],
-    releases: int,
+    engine: Resolver, config: MirrorConfig, installs: Sequence[Inputs]
 ) -> tuple[Closure, list[str]]:
+    targets = list(_targets(config.filters.pythons, config.filters.platforms))
+    releases = config.filters.latest or 1
     chosen: dict[str, set[str]] = {}
     problems: list[str] = []
     built: set[tuple[str, str]] = set()
@@ -91,19 +88,18 @@ def _find(
         add(() if isinstance(outcome, Impossible) else outcome.pins, name, environment)
     # Upstream may have a stranger's package under the name of a local project.
     excluded = {name for inputs in installs for name in inputs.excluded}
-    for root in roots:
+    for root in config.roots:
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
         )
         for name, environment in targets:
             if not environment.matches(given.requirement.marker):
                 continue
-            found = 0
-            for pins in _answers(engine, given, environment, releases, excluded):
-                found += 1
-                add(pins, name, environment)
-            if not found:
+            answers = list(_answers(engine, given, environment, releases, excluded))
+            if not answers:
                 problems.append(f"no solution for {root} on {name}")
+            for pins in answers:
+                add(pins, name, environment)
     return {name: frozenset(files) for name, files in chosen.items()}, problems
 
 

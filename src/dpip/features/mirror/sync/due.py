@@ -11,14 +11,16 @@ Each project has its own failures and retry delay, so none stops the whole sync.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar
+from itertools import groupby
+from operator import attrgetter
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from dpip.simple.model import ProjectEntry
 
-T = TypeVar("T")
+MAX_RETRY_DELAY = 3600.0
 MIN_CONFIRMATIONS = 3
 """Number of identical responses before a contradictory one is accepted."""
 
@@ -51,18 +53,6 @@ class SyncItem:
 
 
 @dataclass(frozen=True, slots=True)
-class RetryDelays:
-    """Retry delays in seconds: doubling from `first` to `max`."""
-
-    first: float = 1.0
-    max: float = 3600.0
-
-    def after(self, failures: int) -> float:
-        """Return the delay after that many consecutive failures."""
-        return min(self.max, self.first * 2.0 ** min(failures - 1, 20))
-
-
-@dataclass(frozen=True, slots=True)
 class PageSummary:
     """Serial of a page, and whether it lists no files."""
 
@@ -79,12 +69,13 @@ def compare(
     project that left the list is due once, to find out why from its own page. Memory use is
     constant.
     """
-    ours, theirs = iter(known), iter(listed)
+    # Of several spellings of one name, the first counts.
+    ours, theirs = iter(known), (next(same) for _, same in groupby(listed, attrgetter("key")))
     have, entry = next(ours, None), next(theirs, None)
     while have is not None or entry is not None:
         if entry is not None and (have is None or entry.key < have.name):
             yield SyncItem(entry.key, entry.last_serial)
-            entry = _after(theirs, entry)
+            entry = next(theirs, None)
         elif have is not None and (entry is None or have.name < entry.key):
             if have.listed:
                 yield SyncItem(have.name, have.serial, listed=False)
@@ -92,7 +83,7 @@ def compare(
         elif have is not None and entry is not None:
             if is_due(have, entry.last_serial, recheck_before=recheck_before):
                 yield SyncItem(entry.key, entry.last_serial)
-            have, entry = next(ours, None), _after(theirs, entry)
+            have, entry = next(ours, None), next(theirs, None)
 
 
 def is_due(have: FollowedProject, serial: int | None, *, recheck_before: float) -> bool:
@@ -102,13 +93,6 @@ def is_due(have: FollowedProject, serial: int | None, *, recheck_before: float) 
     if serial is None:
         return have.due_at is None and have.checked_at <= recheck_before
     return have.serial is None or serial > have.serial
-
-
-def _after(entries: Iterator[ProjectEntry], last: ProjectEntry) -> ProjectEntry | None:
-    for entry in entries:
-        if entry.key != last.key:
-            return entry
-    return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +117,11 @@ def judge_page(
     if _is_older(target, answer.serial):
         return PageVerdict(accept=not blank, problem="upstream's page is older than its list says")
     return PageVerdict(accept=True)
+
+
+def retry_delay(failures: int) -> float:
+    """Return the seconds to wait after so many consecutive failures: one, then doubling."""
+    return min(MAX_RETRY_DELAY, 2.0 ** min(failures - 1, 20))
 
 
 def is_absence_confirmed(*, listed: bool, stored: bool, failures: int) -> bool:

@@ -18,14 +18,14 @@ The steps return the reason for a failure as text, which is empty after a succes
 from __future__ import annotations
 
 import asyncio
-import dataclasses
-from dataclasses import dataclass
+from asyncio import FIRST_COMPLETED
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror.mirrored_pages import MirroredPages
-from dpip.features.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
+from dpip.features.mirror.sync.due import PageSummary, is_absence_confirmed, judge_page, retry_delay
 from dpip.features.mirror.sync.plan import apply_changed_rules, mirrored_projects, queue_changes
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
@@ -43,7 +43,6 @@ if TYPE_CHECKING:
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
     from dpip.ipfs.archive import ArchiveStore
-    from dpip.simple.client import Fetched
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -60,7 +59,6 @@ class SyncLimits:
     workers: int = 6
     max_wait: float = 8.0
     recheck: float = 0.0
-    retry_delays: RetryDelays = dataclasses.field(default_factory=RetryDelays)
 
 
 @dataclass(slots=True)
@@ -77,7 +75,7 @@ class SyncRound:
     bytes: int = 0
     from_peers: int = 0
     bytes_saved: int = 0
-    problems: list[str] = dataclasses.field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
     """Errors other than those of projects, such as unresolvable dependencies."""
 
 
@@ -141,33 +139,24 @@ class Sync:
     async def work(self) -> None:
         """Update due projects until none is left, or all must wait for a retry."""
         running: dict[str, asyncio.Task[None]] = {}
+        workers = self._limits.workers
         try:
             while True:
-                self._start(running)
+                # Running projects stay due until they are done, so they are among these.
+                for one in self._queue.due(self._now(), workers):
+                    if one.name not in running and len(running) < workers:
+                        running[one.name] = asyncio.create_task(self._project(one), name=one.name)
                 if running:
-                    await self._step(running)
+                    done, _ = await asyncio.wait(running.values(), return_when=FIRST_COMPLETED)
+                    for task in done:
+                        del running[task.get_name()]
+                        task.result()  # raises the errors that stop the whole sync
                 elif not await self._wait():
                     return
         finally:
             for task in running.values():
                 task.cancel()
             await asyncio.gather(*running.values(), return_exceptions=True)
-
-    def _start(self, running: dict[str, asyncio.Task[None]]) -> None:
-        free = self._limits.workers - len(running)
-        if free <= 0:
-            return
-        # Running projects stay due until they are done, so `free` entries would not be enough.
-        for one in self._queue.due(self._now(), self._limits.workers):
-            if one.name not in running and free > 0:
-                running[one.name] = asyncio.create_task(self._project(one), name=one.name)
-                free -= 1
-
-    async def _step(self, running: dict[str, asyncio.Task[None]]) -> None:
-        done, _ = await asyncio.wait(running.values(), return_when=asyncio.FIRST_COMPLETED)
-        for task in done:
-            del running[task.get_name()]
-            task.result()  # raises the errors that stop the whole sync
 
     async def _wait(self) -> bool:
         """Wait for the next retry; return False if it is too far away."""
@@ -194,15 +183,13 @@ class Sync:
             return
         self.round.failed += 1
         failures = one.failures + 1
-        again = now + self._limits.retry_delays.after(failures)
+        again = now + retry_delay(failures)
         await asyncio.wrap_future(self._queue.mark_failed(one.name, failures, again, problem))
 
     async def _page(self, one: FollowedProject) -> str:
         """Update a page; return why it must be requested again, or an empty string."""
-        record = self._catalog.page_record(one.name)
-        stored = record is not None and self._is_page_of_upstream(record)
-        known, before = None, None
-        if record is not None and stored:
+        record, known, before = self._page_of_upstream(one.name), None, None
+        if record is not None:
             known = record.validators
             before = PageSummary(record.serial, empty=not self._catalog.files(one.name))
         try:
@@ -210,31 +197,12 @@ class Sync:
         except ProjectNotFound:
             # Upstream caches its list and its pages apart, so they can contradict each other for a
             # while. One 404 must not delete a project from the mirror.
+            stored = record is not None
             if not is_absence_confirmed(listed=one.listed, stored=stored, failures=one.failures):
                 return "upstream lists the project, but its page is missing"
             absent = PageRecord(one.name, self._now(), absent=True)
             await asyncio.wrap_future(self._catalog.put_absence(absent))
             return ""
-        return await self._store_if_plausible(one, record, before, fetched)
-
-    def _is_page_of_upstream(self, record: PageRecord) -> bool:
-        """Return whether a stored page can be compared with upstream's, by ETag and serial."""
-        if record.absent:
-            return False
-        if record.source != DEFAULT_SOURCE:
-            # The name had a route to another source, or was private.
-            return False
-        # The mirror may have been given another upstream since.
-        return record.is_from(self._origin.root if self._origin else "")
-
-    async def _store_if_plausible(
-        self,
-        one: FollowedProject,
-        record: PageRecord | None,
-        before: PageSummary | None,
-        fetched: Fetched,
-    ) -> str:
-        """Store upstream's answer unless it is suspect; return why to ask again, if at all."""
         page, now = fetched.project, self._now()
         if page is None:
             if before is None or record is None:
@@ -251,14 +219,22 @@ class Sync:
             await store_page(self._catalog, one.name, fetched, now=now)
         return judgement.problem
 
+    def _page_of_upstream(self, name: str) -> PageRecord | None:
+        """Return a stored page that can be compared with upstream's, by ETag and serial."""
+        record = self._catalog.page_record(name)
+        # The name may have had a route to another source, or have been private.
+        if record is None or record.absent or record.source != DEFAULT_SOURCE:
+            return None
+        # The mirror may have been given another upstream since.
+        return record if record.is_from(self._origin.root if self._origin else "") else None
+
     async def _all_files(self, name: str) -> str:
         """Store all files of a project; return an error message or an empty string."""
         record = self._catalog.page_record(name)
         if record is None or record.absent or record.status == QUARANTINED:
             return ""
         outcomes = await asyncio.gather(*map(self._file, self._catalog.files(name)))
-        problems = [problem for problem in outcomes if problem]
-        return problems[0] if problems else ""
+        return next(filter(None, outcomes), "")
 
     async def _file(self, file: FileRecord) -> str:
         """Store one file; return an error message or an empty string."""
