@@ -13,8 +13,9 @@ from dpip.features.guard.operations import GuardOperations
 from dpip.features.guard.service import GuardService
 from dpip.features.mirror.layer import MirrorLayer
 from dpip.features.mirror.operations import NodeSync
+from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiConnection
-from dpip.features.peers.service import PeersService, peer_graph
+from dpip.features.peers.service import PeersService
 from dpip.features.private.service import PrivateService
 from dpip.features.published.service import PublishedService
 from dpip.features.team.service import TeamService, choose_team
@@ -66,7 +67,7 @@ def build(
 def _features(core: NodeCore) -> Features:
     # The KOI node starts later than all who use it, and they ask here whether it runs.
     koi = KoiConnection()
-    graph = peer_graph(core.settings, koi)
+    graph = PeerGraph(lambda: koi.node, core.settings)
     published = PublishedService(core, graph)
     guard = GuardService(core, koi)
     peers = PeersService(

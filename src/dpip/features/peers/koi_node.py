@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
@@ -75,12 +75,6 @@ class KoiConnection:
 
     def __init__(self) -> None:
         self.node: NodeInterface | None = None
-        self.cache: Cache | None = None
-        """The network's news stored by this node, while it is connected."""
-
-    def get_node(self) -> NodeInterface | None:
-        """Return the node, if it has started."""
-        return self.node
 
 
 class _KoiResponse(Response):
@@ -138,13 +132,6 @@ class KoiNode:
         """The KOI node, once it has started."""
         return self._connection.node
 
-    @property
-    def known_nodes(self) -> int:
-        """Number of other nodes that this one knows."""
-        if self.node is None:
-            return 0
-        return sum(rid != self.node.identity.rid for rid, _ in self.node.graph.profiles())
-
     def delivery_problems(self) -> dict[str, str]:
         """Return the other nodes by RID, each with why it gets no events, or an empty string."""
         if self.node is None:
@@ -161,7 +148,7 @@ class KoiNode:
     @property
     def problems(self) -> dict[str, str]:
         """Errors of the KOI node's background tasks by name; empty strings for tasks that work."""
-        if self.node is None or self._connection.cache is None:
+        if self.node is None or not self._joined.is_set():
             return {}
         return {f"peers: {name}": text for name, text in self.node.problems.items()}
 
@@ -192,24 +179,22 @@ class KoiNode:
                 node, *_ = await starting
                 await asyncio.to_thread(_close, node)
             raise
-        self._connection.node, self._connection.cache = node, cast("Cache", node.cache)
+        self._connection.node = node
         self._untrusted = importer.untrusted
         self._app = App(node, lifespan=False)
         everything = ResponseHandler(node.cache, node.network.response_handler.journal)
         self._app_for_readers = App(node, lifespan=False, responses=everything)
         self._joined.set()
+        should_publish = partial(self._should_publish, node)
         try:
             yield {
                 "peers: incoming news": importer.run,
-                "peers: outgoing news": lambda: publisher.run(
-                    self._should_publish, self._contacted
-                ),
+                "peers: outgoing news": lambda: publisher.run(should_publish, self._contacted),
                 "peers: index heads": lambda: self._publish_heads(node),
             }
         finally:
             self._joined.clear()
-            self._connection.cache = None
-            await asyncio.shield(asyncio.to_thread(self._stop))
+            await asyncio.shield(asyncio.to_thread(_close, node, self._app, self._app_for_readers))
 
     async def commands(self) -> PeerCommands:
         """Return the owner's commands once the node has joined. Raises NodeStarting."""
@@ -230,16 +215,17 @@ class KoiNode:
         """Close the peer database, after `join` has ended."""
         self._database.close()
 
-    def _should_publish(self) -> bool:
+    def _should_publish(self, node: NodeInterface) -> bool:
         """Return whether news must be created, because there are or will be peers."""
-        return self._expects_peers or self.known_nodes > 0
+        has_peers = any(rid != node.identity.rid for rid, _ in node.graph.profiles())
+        return has_peers or self._expects_peers
 
     async def _publish_heads(self, node: NodeInterface) -> None:
         """Publish new heads that other processes published or found, for ever."""
         while True:
             if news := await asyncio.to_thread(self._heads.new_heads, node.cache):
                 node.processor.accept(news)
-            await asyncio.sleep(HEAD_INTERVAL if self._should_publish() else 2 * IDLE_INTERVAL)
+            await asyncio.sleep(HEAD_INTERVAL if self._should_publish(node) else 2 * IDLE_INTERVAL)
 
     def _start(
         self, url: str, loop: asyncio.AbstractEventLoop
@@ -317,15 +303,10 @@ class KoiNode:
             journal.invalidate_cursors()
         save_terms(self._database, terms)
 
-    def _stop(self) -> None:
-        for application in (self._app, self._app_for_readers):
-            if application is not None:
-                application.close()
-        if self.node is not None:
-            _close(self.node)
 
-
-def _close(node: NodeInterface) -> None:
+def _close(node: NodeInterface, *applications: App) -> None:
+    for application in applications:
+        application.close()
     with contextlib.suppress(KoiError):
         node.close()
 

@@ -10,10 +10,8 @@ from prometheus_client.core import GaugeMetricFamily
 
 from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.configuration import check_settings
-from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiNode
 from dpip.features.peers.network import PeerNetwork
-from dpip.features.peers.news.trust import key_hashes
 from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.peers.transfer.exchange import PeerExchange
@@ -31,6 +29,7 @@ if TYPE_CHECKING:
 
     from prometheus_client import Metric
 
+    from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.features.peers.news.index_heads import IndexHeads
     from dpip.features.peers.peer import PeerStatus
@@ -38,18 +37,7 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
     from dpip.node.extensions import LiveSettings
     from dpip.node.rules import ReleaseRules
-    from dpip.settings import Settings
     from koinode import KnowledgeHandler
-
-
-def peer_graph(settings: Settings, koi: KoiConnection) -> PeerGraph:
-    """Return what finds peers in the KOI network, once the node has joined it."""
-    return PeerGraph(
-        koi.get_node,
-        settings.peer_networks,
-        trusted=key_hashes(settings.trusted_nodes),
-        contact_timeout=settings.timeouts.first_contact if settings.first_contact else 0,
-    )
 
 
 class PeersService(Service, Explainer):

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 from typing import TYPE_CHECKING
 
 from dpip.features.peers.news.rids import IpnsName
+from dpip.features.peers.news.trust import key_hashes
 from dpip.features.peers.peer import PeerLocation
 from koinode import KoiError
 from koinode.errors import ForbiddenAddress
@@ -16,8 +18,9 @@ from koinode.protocol.consts import PREFIX
 from koinode.protocol.node import NodeType
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Sequence
+    from collections.abc import Callable, Sequence
 
+    from dpip.settings import Settings
     from koinode import RID, Cache, NodeInterface
     from koinode.network.address import Address
 
@@ -25,23 +28,15 @@ if TYPE_CHECKING:
 class PeerGraph:
     """A `Discovery` of the full nodes in the graph of a KOI node, which `node` returns.
 
-    `networks` are the private networks in which peers may be called, and `dial` connects only to
-    allowed addresses. `trusted` are the key hashes that the settings list. The first search
-    waits `contact_timeout` seconds for a first contact to answer.
+    `dial` connects only to allowed addresses, which include the setting `peer_networks`.
     """
 
-    def __init__(
-        self,
-        node: Callable[[], NodeInterface | None],
-        networks: Sequence[str] = (),
-        *,
-        trusted: Container[str] = (),
-        contact_timeout: float = 0.0,
-    ) -> None:
+    def __init__(self, node: Callable[[], NodeInterface | None], settings: Settings) -> None:
         self._node = node
-        self._networks = tuple(networks)
-        self._trusted = trusted
-        self._contact_timeout = contact_timeout
+        self._networks = tuple(settings.peer_networks)
+        self._trusted = key_hashes(settings.trusted_nodes)
+        self._contact_timeout = settings.timeouts.first_contact if settings.first_contact else 0.0
+        """Seconds for which the first search waits for a first contact to answer."""
         self.dial = dialer(self)
 
     def own_url(self) -> str:
@@ -56,10 +51,12 @@ class PeerGraph:
         addresses = self._addresses(node)
         found = []
         for rid, profile in node.graph.profiles():
-            url = _callable_url(profile.node_type, profile.base_url, addresses)
-            if url and rid != node.identity.rid:
-                is_trusted = rid.names_key and rid.id in self._trusted
-                found.append(PeerLocation(url, str(rid), is_trusted))
+            url = profile.base_url
+            if profile.node_type == NodeType.FULL and url and rid != node.identity.rid:
+                with contextlib.suppress(KoiError):
+                    addresses.check_url(url)
+                    is_trusted = rid.names_key and rid.id in self._trusted
+                    found.append(PeerLocation(url.removesuffix(PREFIX), str(rid), is_trusted))
         return found
 
     async def search(self) -> None:
@@ -99,17 +96,6 @@ class PeerGraph:
             allowed=self._networks,
             named=() if node.network.contact is None else (node.network.contact.url,),
         )
-
-
-def _callable_url(node_type: str, base_url: str | None, addresses: AddressPolicy) -> str:
-    """Return the URL of a node without the path of KOI-net; empty if it may not be called."""
-    if node_type != NodeType.FULL or not base_url:
-        return ""
-    try:
-        addresses.check_url(base_url)
-    except KoiError:
-        return ""
-    return base_url.removesuffix(PREFIX)
 
 
 def _announcer(node: NodeInterface, rid: RID) -> str | None:
