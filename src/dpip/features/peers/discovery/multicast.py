@@ -13,7 +13,7 @@ from dpip.features.peers.peer import PeerLocation
 from dpip.features.peers.table import MAX_PEERS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from dpip.features.peers.discovery.addresses import PeerAddresses
     from dpip.features.peers.peer import LocalNode
@@ -64,7 +64,7 @@ class MulticastDiscovery:
         self._table.forget_addresses()
         addresses.interfaces = interfaces
         if own := [str(one.ip) for one in interfaces if addresses.is_allowed(str(one.ip))]:
-            self._service = _Service(own, self._local.id, self._local.port, self._table.add_address)
+            self._service = _Service(own, self._local, self._table)
             await asyncio.sleep(ANSWER_DELAY)
 
     async def aclose(self) -> None:
@@ -75,37 +75,31 @@ class MulticastDiscovery:
 
 
 class _Service:
-    """Announces this node at `addresses`, and calls `on_found` for the announcements of others.
+    """Announces this node at `addresses`, and adds those that others announce to `table`.
 
     The announcement has a random ID, addresses and a port: no name of a user or of a machine.
     With port 0 there is none.
     """
 
-    def __init__(
-        self,
-        addresses: Sequence[str],
-        own_id: str,
-        port: int,
-        on_found: Callable[[str, int], None],
-    ) -> None:
+    def __init__(self, addresses: Sequence[str], local: LocalNode, table: PeerTable) -> None:
         from zeroconf import DNSQuestionType  # noqa: PLC0415 - slow, rarely needed
         from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf  # noqa: PLC0415
 
-        self._on_found = on_found
+        self._table = table
         self._services: dict[str, list[tuple[str, int]]] = {}
         self._zeroconf = AsyncZeroconf(interfaces=list(addresses))
         self._own = AsyncServiceInfo(
             SERVICE,
-            f"{own_id}.{SERVICE}",
-            port,
-            server=f"dpip-{own_id}.local.",
+            f"{local.id}.{SERVICE}",
+            local.port,
+            server=f"dpip-{local.id}.local.",
             parsed_addresses=list(addresses),
         )
         # A unicast response would reach only one of the programs that share the port of mDNS.
         self._browser = AsyncServiceBrowser(
             self._zeroconf.zeroconf, SERVICE, [self._changed], question_type=DNSQuestionType.QM
         )
-        self._tasks = {asyncio.create_task(self._announce())} if port else set()
+        self._tasks = {asyncio.create_task(self._announce())} if local.port else set()
 
     @property
     def found(self) -> set[tuple[str, int]]:
@@ -144,4 +138,4 @@ class _Service:
         addresses = info.parsed_addresses()[:MAX_ADDRESSES]
         self._services[name] = [(address, info.port or 0) for address in addresses]
         for address, port in self._services[name]:
-            self._on_found(address, port)
+            self._table.add_address(address, port)

@@ -96,10 +96,6 @@ class NewsImporter:
     async def step(self) -> None:
         """Import all pending news, and expire pages that may be outdated."""
         self._work.clear()
-        await self._import_all()
-        await self._expire_all()
-
-    async def _import_all(self) -> None:
         while pending := self._database.pending():
             for name, stamp in pending:
                 try:
@@ -107,6 +103,7 @@ class NewsImporter:
                 except UpstreamUnavailable as error:
                     log.warning("cannot import news of %s: %s", name, error.message)
                 self._database.remove_pending(name, stamp)
+        await self._expire_all()
 
     async def _import(self, name: str) -> None:
         record = self._catalog.page_record(name)

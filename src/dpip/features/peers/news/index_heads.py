@@ -8,7 +8,6 @@ timestamps of manifests are ignored, because they are the time when a node found
 from __future__ import annotations
 
 import base64
-import binascii
 import contextlib
 import logging
 from typing import TYPE_CHECKING, Any
@@ -46,7 +45,7 @@ def read_head(rid: IpnsName, contents: dict[str, Any], now: int | None = None) -
     """
     try:
         raw = base64.b64decode(contents["record"], validate=True)
-    except (KeyError, TypeError, ValueError, binascii.Error):
+    except (KeyError, TypeError, ValueError):
         raise BadClaim(f"{rid}: no IPNS record in base64") from None
     record = ipns.verify(raw, parse_name(rid.reference), now)
     if contents.get("value") != record.value or contents.get("sequence") != record.sequence:
@@ -88,23 +87,19 @@ class IndexHeads:
 
     def new_heads(self, cache: BundleCache) -> list[KnowledgeObject]:
         """Return news of heads that were published here or found outside the network."""
-        return [kobj for name in self._names() for kobj in self._new_head(name, cache)]
-
-    def _new_head(self, name: CID, cache: BundleCache) -> list[KnowledgeObject]:
-        rid = IpnsName(name.encode("k"))
-        stored = _stored_record(rid, cache)
-        try:
-            found = self._records.get(name)
-        except NotFound:
-            found = None
-        best = ipns.best([one for one in (stored, found) if one is not None])
-        if best is None:
-            return []
-        if found is None or best.raw != found.raw:
-            self._put(name, best)
-        if stored is not None and best.raw == stored.raw:
-            return []
-        return [KnowledgeObject.from_bundle(Bundle.generate(rid, head_contents(best)))]
+        news = []
+        for name in self._names():
+            rid, found = IpnsName(name.encode("k")), None
+            stored = _stored_record(rid, cache)
+            with contextlib.suppress(NotFound):
+                found = self._records.get(name)
+            if (best := ipns.best(filter(None, (stored, found)))) is None:
+                continue
+            if best != found:
+                self._put(name, best)
+            if best != stored:
+                news.append(KnowledgeObject.from_bundle(Bundle.generate(rid, head_contents(best))))
+        return news
 
     def _put(self, name: CID, record: ipns.Record) -> None:
         # It may have expired since it was received.

@@ -82,12 +82,9 @@ def digest_of(files: Iterable[File]) -> str | None:
 
 def project_contents(claim: ProjectClaim) -> dict[str, Any]:
     """Return the contents of a project's bundle."""
-    contents: dict[str, Any] = msgspec.to_builtins(claim)
-    contents["releases"] = list(claim.releases)
+    contents: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(claim))
     if claim.namespaces is None:
         del contents["namespaces"]
-    else:
-        contents["namespaces"] = list(contents["namespaces"])
     return contents
 
 
