@@ -15,7 +15,7 @@ from dpip.ipfs.cid import CID
 from dpip.ipfs.codecs import dagcbor
 from dpip.ipfs.codecs.protobuf import blob, number
 from dpip.ipfs.errors import InvalidCid, InvalidKey, InvalidRecord, IpfsError
-from dpip.ipfs.ipns.keys import PrivateKey, PublicKey, parse_name
+from dpip.ipfs.ipns.keys import PrivateKey, parse_name
 
 KEY = PrivateKey.from_seed(bytes(range(32)))
 NOW = 1_800_000_000 * ipns.SECOND + 123_456_789
@@ -137,7 +137,7 @@ def test_keys_round_trip() -> None:
         PrivateKey.from_pem(KEY.to_pem()),
     ):
         assert again.name == KEY.name
-    assert PublicKey.of_name(KEY.name) == KEY.public
+    assert KEY.name.digest.endswith(KEY.public)
 
 
 def test_an_encrypted_key_is_refused() -> None:

@@ -69,7 +69,7 @@ def test_file_is_kept_if_the_encoder_has_changed(
 ) -> None:
     archive = add(WHEEL)
     clock.now += 1000
-    monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.Zlib(1))
+    monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.ALL["zlib:1"])
     encoders.probe.cache_clear()
     trimmed = size_limit.trim(archives, 0)
     encoders.probe.cache_clear()

@@ -10,7 +10,7 @@ lists a directory, and `walk` yields all blocks below a root.
 from ..codecs.dagpb import Link
 from .dag import children, entries, get, load, named_links, resolve, split
 from .directory import Directory
-from .files import Extent, content, extents, read, size
+from .files import content, extents, read, size
 from .hamt import hash_name, prefix_length
 from .importer import FileHasher, Leaf, Profile, layout
 from .nodes import Kind
@@ -18,7 +18,6 @@ from .traverse import changed_entries, walk
 
 __all__ = [
     "Directory",
-    "Extent",
     "FileHasher",
     "Kind",
     "Leaf",
