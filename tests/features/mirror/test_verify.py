@@ -11,7 +11,7 @@ from tests.simple.fixture_index import wheel
 
 from dpip.cli.main import main
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.features.mirror.verify.verification import Options, verify
+from dpip.features.mirror.verify.verification import verify
 from dpip.ipfs.disk.archives import Archives as Contents
 from dpip.settings import load
 from dpip.simple.model import File, Project
@@ -31,7 +31,7 @@ class Home:
         self.settings = load({"home": folder})
 
     def verify(self, **options: Any) -> scan.Report:
-        return verify(self.settings, Options(**options))
+        return verify(self.settings, **options)
 
     def store(self, name: str, size: int = 1000) -> str:
         archive = wheel(name, "1.0", size=size)
@@ -101,7 +101,7 @@ def test_progress_counts_each_archive(home: Home) -> None:
     for number in range(3):
         home.store(f"p{number}")
     seen: list[tuple[int, int]] = []
-    verify(home.settings, Options(), progress=lambda total, done, _: seen.append((done, total)))
+    verify(home.settings, progress=lambda total, done, _: seen.append((done, total)))
     assert seen == [(1, 3), (2, 3), (3, 3)]
 
 
@@ -117,9 +117,9 @@ def test_repair_queues_the_project_of_a_mirror(home: Home) -> None:
 
 def test_damaged_catalog_is_reported(tmp_path: Path) -> None:
     settings = load({"home": tmp_path})
-    verify(settings, Options())
+    verify(settings)
     (tmp_path / "cache.db").write_bytes(b"garbage" * 999)
-    assert [one.kind for one in verify(settings, Options()).findings] == ["damaged-catalog"]
+    assert [one.kind for one in verify(settings).findings] == ["damaged-catalog"]
 
 
 def test_empty_home_says_that_nothing_was_checked(capsys: pytest.CaptureFixture[str]) -> None:

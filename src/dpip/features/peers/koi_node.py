@@ -28,7 +28,7 @@ from dpip.features.peers.news.trust import (
     load_terms,
     save_terms,
 )
-from dpip.features.peers.operations import PeerCommands, contact_url
+from dpip.features.peers.operations import contact_url
 from dpip.features.peers.recovery import recover_identity, recover_news, recover_state
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.network.contact import Contact, introduce
@@ -109,9 +109,9 @@ class KoiNode:
         self._settings = settings = core.settings
         self._heads = heads
         self._verdicts = verdicts
-        self._blocked = BlockedNodes(core.stored.state)
+        self.blocked = BlockedNodes(core.stored.state)
         self.trust = Trust(
-            key_hashes(settings.trusted_nodes), core.index, heads.is_followed, self._blocked
+            key_hashes(settings.trusted_nodes), core.index, heads.is_followed, self.blocked
         )
         self._terms = TrustTerms(self.trust.nodes, withheld_routes(core.index))
         home = core.stored.home
@@ -196,15 +196,12 @@ class KoiNode:
             self._joined.clear()
             await asyncio.shield(asyncio.to_thread(_close, node, self._app, self._app_for_readers))
 
-    async def commands(self) -> PeerCommands:
-        """Return the owner's commands once the node has joined. Raises NodeStarting."""
-        return PeerCommands(await self._started(), self._blocked, self._settings.timeouts)
-
     async def key(self) -> PrivateKey:
         """Return the key of the node once it has joined. Raises NodeStarting."""
-        return (await self._started()).identity.key
+        return (await self.started()).identity.key
 
-    async def _started(self) -> NodeInterface:
+    async def started(self) -> NodeInterface:
+        """Return the KOI node once it has joined. Raises NodeStarting."""
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._joined.wait(), self._settings.timeouts.koi_start)
         if self.node is None or not self._joined.is_set():

@@ -1,4 +1,7 @@
-"""What `dpip peers add` and `remove` do in a running node."""
+"""What `dpip peers add` and `remove` do in a running node.
+
+Each command blocks, returns the RID that it was about, and raises PeerCommandFailed.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,6 @@ from koinode.protocol.consts import PREFIX
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.base.timeouts import Timeouts
     from dpip.features.peers.news.trust import BlockedNodes
     from koinode import NodeInterface
 
@@ -35,54 +37,48 @@ def _koi_errors() -> Iterator[None]:
         raise PeerCommandFailed(str(error)) from None
 
 
-class PeerCommands:
-    """Each command blocks, returns the RID that it was about, and raises PeerCommandFailed."""
+@_koi_errors()
+def connect(own: NodeInterface, blocked: BlockedNodes, text: str, seconds: float) -> str:
+    """Connect to a peer at URL or RID@URL, which has `seconds` to respond."""
+    contact = Contact.parse(contact_url(text))
+    runner, network = own.network.runner, own.network
 
-    def __init__(self, node: NodeInterface, blocked: BlockedNodes, timeouts: Timeouts) -> None:
-        self._node = node
-        self._blocked = blocked
-        self._timeouts = timeouts
+    async def introduce() -> KoiNetNode | None:
+        peer = await network.caller.peer(contact.rid, contact.url)
+        if peer.rid is not None:
+            blocked.remove(peer.rid)
+        await network.caller.introduce(peer, again=True)
+        for _ in range(int(seconds / POLL_INTERVAL)):
+            found = peer.rid or network.caller.node_at(contact.url)
+            if found is not None and network.graph.get_node_profile(found) is not None:
+                return found
+            await runner.sleep(POLL_INTERVAL)
+        return None
 
-    @_koi_errors()
-    def add(self, text: str) -> str:
-        """Connect to a peer at URL or RID@URL."""
-        contact = Contact.parse(contact_url(text))
-        runner, network = self._node.network.runner, self._node.network
+    found = runner.call(introduce())
+    if found is None:
+        raise UnreachablePeer(f"{contact.url} has not responded to the introduction")
+    return str(found)
 
-        async def introduce() -> KoiNetNode | None:
-            peer = await network.caller.peer(contact.rid, contact.url)
-            if peer.rid is not None:
-                self._blocked.remove(peer.rid)
-            await network.caller.introduce(peer, again=True)
-            for _ in range(int(self._timeouts.peer_introduction / POLL_INTERVAL)):
-                found = peer.rid or network.caller.node_at(contact.url)
-                if found is not None and network.graph.get_node_profile(found) is not None:
-                    return found
-                await runner.sleep(POLL_INTERVAL)
-            return None
 
-        found = runner.call(introduce())
-        if found is None:
-            raise UnreachablePeer(f"{contact.url} has not responded to the introduction")
-        return str(found)
+@_koi_errors()
+def disconnect(own: NodeInterface, blocked: BlockedNodes, text: str) -> str:
+    """Disconnect from a peer, and ignore it until it is added again."""
+    node = _find(own, text)
+    blocked.add(node)
+    for edge in own.graph.edges_of(node):
+        own.processor.handle(rid=edge, event_type=EventType.FORGET)
+    own.processor.handle(rid=node, event_type=EventType.FORGET)
+    return str(node)
 
-    @_koi_errors()
-    def remove(self, text: str) -> str:
-        """Disconnect from a peer, and ignore it until it is added again."""
-        node = self._find(text)
-        self._blocked.add(node)
-        for edge in self._node.graph.edges_of(node):
-            self._node.processor.handle(rid=edge, event_type=EventType.FORGET)
-        self._node.processor.handle(rid=node, event_type=EventType.FORGET)
-        return str(node)
 
-    def _find(self, text: str) -> KoiNetNode:
-        """Return a node by its RID, the key hash at its end, or its URL."""
-        for rid, profile in self._node.graph.profiles():
-            url = (profile.base_url or "").removesuffix(PREFIX).rstrip("/")
-            if rid != self._node.identity.rid and text.rstrip("/") in {str(rid), rid.id, url}:
-                return rid
-        raise LookupError(f"unknown node: {text[:200]!r}")
+def _find(own: NodeInterface, text: str) -> KoiNetNode:
+    """Return a node by its RID, the key hash at its end, or its URL."""
+    for rid, profile in own.graph.profiles():
+        url = (profile.base_url or "").removesuffix(PREFIX).rstrip("/")
+        if rid != own.identity.rid and text.rstrip("/") in {str(rid), rid.id, url}:
+            return rid
+    raise LookupError(f"unknown node: {text[:200]!r}")
 
 
 def contact_url(contact: str) -> str:

@@ -12,6 +12,7 @@ from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.configuration import check_settings
 from dpip.features.peers.koi_node import KoiNode
 from dpip.features.peers.network import PeerNetwork
+from dpip.features.peers.operations import connect, disconnect
 from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.peers.transfer.exchange import PeerExchange
@@ -117,11 +118,13 @@ class PeersService(Service, Explainer):
 
     async def add_peer(self, argument: str) -> str:
         """Connect to a peer."""
-        return await asyncio.to_thread((await self.koi_node.commands()).add, argument)
+        koi, seconds = self.koi_node, self._core.settings.timeouts.peer_introduction
+        return await asyncio.to_thread(connect, await koi.started(), koi.blocked, argument, seconds)
 
     async def remove_peer(self, argument: str) -> str:
         """Disconnect from a peer, and forget the pages that it has sent."""
-        rid = await asyncio.to_thread((await self.koi_node.commands()).remove, argument)
+        koi = self.koi_node
+        rid = await asyncio.to_thread(disconnect, await koi.started(), koi.blocked, argument)
         await asyncio.wrap_future(self._forget_untrusted())
         return rid
 

@@ -65,18 +65,16 @@ def run(args: argparse.Namespace) -> int:
     flags = {"home": args.home, "index_url": args.index_url, "offline": args.offline}
     config = settings.load(flags)
     _check_options(args, offline=config.offline)
-    options = verification.Options(
-        names=tuple(dict.fromkeys(map(normalize, args.names))),
-        quick=args.quick,
-        repair=args.repair,
-    )
+    names = list(dict.fromkeys(map(normalize, args.names)))
     lines = []
     report: Report
     with Progress("verifying blocks", unit="B") as blocks, Progress("verifying") as progress:
         if args.index is None:
             report = verification.verify(
                 config,
-                options,
+                names,
+                quick=args.quick,
+                repair=args.repair,
                 progress=progress.show,
                 block_progress=blocks.show,
             )
@@ -85,7 +83,7 @@ def run(args: argparse.Namespace) -> int:
                 comparison.compare(
                     config,
                     args.index,
-                    options.names,
+                    names,
                     complete=args.complete,
                     progress=progress.show,
                 )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -16,29 +15,22 @@ from dpip.store.databases import Databases
 from dpip.store.scan import Report, Scan, archives_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
     from dpip.settings import Settings
 
 
-@dataclass(frozen=True, slots=True)
-class Options:
-    """What to check: the projects `names`, else all. With `quick`, no archive is hashed."""
-
-    names: tuple[str, ...] = ()
-    quick: bool = False
-    repair: bool = False
-
-
 def verify(
     settings: Settings,
-    options: Options,
+    names: Sequence[str] = (),
     *,
+    quick: bool = False,
+    repair: bool = False,
     progress: Callable[[int, int, str], object] = lambda *_: None,
     block_progress: Callable[[int, int], object] = lambda *_: None,
 ) -> Report:
-    """Check a home.
+    """Check the projects `names` of a home, else all. With `quick`, no archive is hashed.
 
     `block_progress` counts the bytes of blocks; then `progress` counts archives.
     Raises UsageError, and the errors of opening a home.
@@ -46,23 +38,23 @@ def verify(
     with Databases(settings.home) as databases:
         catalog = databases.catalog
         total = totals(catalog)["archives"]
-        if options.names:
-            total = sum(len(archives_of(catalog, name)) for name in options.names)
+        if names:
+            total = sum(len(archives_of(catalog, name)) for name in names)
         report = Report()
-        if options.repair:
+        if repair:
             report.findings += _repair_block_index(settings.home)
         with opened(settings.home) as contents:
             scan = Scan(
                 databases,
                 contents,
                 report,
-                quick=options.quick,
-                repair=options.repair,
+                quick=quick,
+                repair=repair,
                 on_checked=lambda name: progress(total, report.archives, name),
                 on_discard=partial(_queue_for_sync, databases),
             )
-            if options.names:
-                scan.projects(options.names)
+            if names:
+                scan.projects(names)
             else:
                 scan.everything(block_progress)
     return report
