@@ -132,6 +132,17 @@ def test_gateway_begins_to_send_a_huge_file_at_once() -> None:
     assert next(iter(body)) == b"x"
 
 
+def test_shards_that_lead_to_no_entry_are_rejected() -> None:
+    store = Counting()
+    data = nodes.Data(nodes.Kind.HAMT, b"\x01", hash_type=0x22, fanout=256)
+    cid = node(store, data)
+    assert not list(hamt.entries(loader(store), dag.load(store, cid)))
+    for _ in range(7):
+        cid = node(store, data, *(dagpb.Link(cid, f"{slot:02X}") for slot in range(256)))
+    with pytest.raises(InvalidBlock, match="empty shard"):
+        next(hamt.entries(loader(store), dag.load(store, cid)))
+
+
 def test_walk_is_limited(store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatch) -> None:
     cid = deep_directory(store)
     assert sum(1 for _ in traverse.walk(store, cid)) == DEEP + 1

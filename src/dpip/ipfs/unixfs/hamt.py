@@ -82,6 +82,9 @@ def entries(load: Load, entry: nodes.UnixfsEntry, depth: int = 0) -> Iterator[Li
     """Yield all entries below a shard in trie order."""
     if depth > HASH_BITS // 3:
         raise InvalidBlock("directory shards deeper than the hash of a name")
+    if depth and not entry.links:
+        # A few shards that lead to it on all their links would be walked for ever, to no entry.
+        raise InvalidBlock("directory has an empty shard")
     prefix = prefix_length(entry)
     for link in entry.links:
         if len(link.name) > prefix:
