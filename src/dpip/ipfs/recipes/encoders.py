@@ -18,13 +18,12 @@ import hashlib
 import subprocess
 import zlib
 from dataclasses import dataclass
-from importlib import import_module
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip.base.system.programs import find_program
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
 
 PIECE = 2**18
@@ -57,11 +56,12 @@ class Encoder:
         if self.family == "gnu-gzip":
             yield from _run_gzip(self.level, content)
             return
-        # zlib-ng is slow to import, and rarely needed.
-        library = zlib if self.family == "zlib" else import_module("zlib_ng.zlib_ng")
-        deflater = library.compressobj(
-            self.level, zlib.DEFLATED, -zlib.MAX_WBITS, self.memory, self.strategy
-        )
+        new: Callable[..., Any] = zlib.compressobj
+        if self.family == "zlib-ng":
+            from zlib_ng import zlib_ng  # noqa: PLC0415 - slow, rarely needed
+
+            new = zlib_ng.compressobj
+        deflater = new(self.level, zlib.DEFLATED, -zlib.MAX_WBITS, self.memory, self.strategy)
         for at in range(0, len(content), PIECE):
             if piece := deflater.compress(content[at : at + PIECE]):
                 yield piece
