@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING
 from dpip.features.guard.service import GuardService
 from dpip.features.mirror.layer import MirrorLayer
 from dpip.features.mirror.operations import NodeSync
+from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiConnection
-from dpip.features.peers.service import PeersService, peer_graph
+from dpip.features.peers.service import PeersService
 from dpip.features.private.service import PrivateService
 from dpip.features.published.service import PublishedService
 from dpip.features.team.service import TeamService, choose_team
@@ -34,7 +35,7 @@ class Features:
     def __init__(self, core: NodeCore) -> None:
         # The KOI node starts later than all who use it, and they ask here whether it runs.
         koi = KoiConnection()
-        graph = peer_graph(core.settings, koi)
+        graph = PeerGraph(lambda: koi.node, core.settings)
         self.published = PublishedService(core, graph)
         self.guard = GuardService(core, koi)
         self.peers = PeersService(

@@ -11,6 +11,7 @@ from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import InvalidBlock, IpfsError, LimitExceeded
+from dpip.ipfs.gateway.unixfs import _body
 from dpip.ipfs.unixfs import dag, files, hamt, nodes, traverse
 
 if TYPE_CHECKING:
@@ -78,6 +79,68 @@ def test_shards_with_too_many_levels_are_rejected(store: MemoryBlockstore) -> No
         list(car.select(store, dag.resolve(store, cid, []), "entity"))
     with pytest.raises(IpfsError):
         dag.resolve(store, cid, ["no such name"])
+
+
+class Counting(MemoryBlockstore):
+    """Fails a test that reads on and on."""
+
+    reads = 0
+
+    def get(self, cid: CID) -> bytes:
+        self.reads += 1
+        assert self.reads < 1000
+        return super().get(cid)
+
+
+def doubling(store: MemoryBlockstore, levels: int, kind: nodes.Kind = nodes.Kind.FILE) -> CID:
+    """Return the first of some nodes, each of which links twice to the next."""
+    store.put([Block(LEAF, b"x")])
+    cid = LEAF
+    for level in range(levels):
+        data = nodes.Data(kind, blocksizes=(2**level, 2**level))
+        cid = node(store, data, dagpb.Link(cid, "00"), dagpb.Link(cid, "01"))
+    return cid
+
+
+@pytest.mark.parametrize(
+    ("kind", "scope", "wanted"),
+    [
+        (nodes.Kind.FILE, "all", None),
+        (nodes.Kind.FILE, "entity", None),
+        (nodes.Kind.FILE, "entity", car.ByteRange(1, -2)),
+        (nodes.Kind.HAMT, "entity", None),
+    ],
+)
+def test_car_without_duplicates_walks_shared_nodes_once(
+    kind: nodes.Kind, scope: car.Scope, wanted: car.ByteRange | None
+) -> None:
+    store = Counting()
+    path = dag.resolve(store, doubling(store, 50, kind), [])
+    assert len(list(car.select(store, path, scope, wanted))) == 51
+
+
+@pytest.mark.parametrize("scope", ["all", "entity"])
+def test_car_with_duplicates_repeats_shared_nodes(scope: car.Scope) -> None:
+    store = Counting()
+    path = dag.resolve(store, doubling(store, 3), [])
+    assert len(list(car.select(store, path, scope, duplicates=True))) == 15
+
+
+def test_gateway_begins_to_send_a_huge_file_at_once() -> None:
+    store = Counting()
+    body = _body(store, doubling(store, 50), 0, 2**50)
+    assert next(iter(body)) == b"x"
+
+
+def test_shards_that_lead_to_no_entry_are_rejected() -> None:
+    store = Counting()
+    data = nodes.Data(nodes.Kind.HAMT, b"\x01", hash_type=0x22, fanout=256)
+    cid = node(store, data)
+    assert not list(hamt.entries(loader(store), dag.load(store, cid)))
+    for _ in range(7):
+        cid = node(store, data, *(dagpb.Link(cid, f"{slot:02X}") for slot in range(256)))
+    with pytest.raises(InvalidBlock, match="empty shard"):
+        next(hamt.entries(loader(store), dag.load(store, cid)))
 
 
 def test_walk_is_limited(store: MemoryBlockstore, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,7 +23,6 @@ from dpip.node.pages import Pages
 from dpip.node.readiness import Readiness
 from dpip.node.rules import ReleaseRules
 from dpip.node.supervisor import Supervisor
-from dpip.store.content_store import may_rebuild, rebuild_archive
 from dpip.store.stores import save_index_url
 
 if TYPE_CHECKING:

@@ -143,7 +143,7 @@ def test_rebuild_detects_a_changed_encoder(
     from dpip.ipfs.recipes import encoders
 
     store, imported = made.round_trip(made.wheel(level=6))
-    monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.Zlib(1))
+    monkeypatch.setitem(encoders.ALL, "zlib:6", encoders.ALL["zlib:1"])
     with pytest.raises(ContentMismatch):
         rebuild(store.get, imported, lambda piece: None)
     monkeypatch.delitem(encoders.ALL, "zlib:6")
@@ -203,9 +203,9 @@ def _replace_stream(archive: bytes, stream: bytes) -> bytes:
 
     data = memoryview(archive)
     (member,) = zips.read(data).members
-    head = zips.take_head(data, member)
-    assert head is not None
-    local, central = zips.fill_head(head, member.crc, len(stream), member.content_size, 0)
+    head, time = zips.take_head(data, member)
+    assert time is not None
+    local, central = zips.fill_head(head, time, (member.crc, len(stream), member.content_size), 0)
     end = zips.fill_end(zips.read(data).end, 1, len(central), len(local) + len(stream))
     return local + stream + central + end
 

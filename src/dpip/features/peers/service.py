@@ -10,10 +10,9 @@ from prometheus_client.core import GaugeMetricFamily
 
 from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.configuration import check_settings
-from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiNode
 from dpip.features.peers.network import PeerNetwork
-from dpip.features.peers.news.trust import key_hashes
+from dpip.features.peers.operations import connect, disconnect
 from dpip.features.peers.port import LIVE_SETTINGS, PeerPort
 from dpip.features.peers.transfer.deltas import Recipes
 from dpip.features.peers.transfer.exchange import PeerExchange
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
 
     from prometheus_client import Metric
 
+    from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.features.peers.news.index_heads import IndexHeads
     from dpip.features.peers.peer import PeerStatus
@@ -38,18 +38,7 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
     from dpip.node.extensions import LiveSettings
     from dpip.node.rules import ReleaseRules
-    from dpip.settings import Settings
     from koinode import KnowledgeHandler
-
-
-def peer_graph(settings: Settings, koi: KoiConnection) -> PeerGraph:
-    """Return what finds peers in the KOI network, once the node has joined it."""
-    return PeerGraph(
-        koi.get_node,
-        settings.peer_networks,
-        trusted=key_hashes(settings.trusted_nodes),
-        contact_timeout=settings.timeouts.first_contact if settings.first_contact else 0,
-    )
 
 
 class PeersService(Service, Explainer):
@@ -129,11 +118,13 @@ class PeersService(Service, Explainer):
 
     async def add_peer(self, argument: str) -> str:
         """Connect to a peer."""
-        return await asyncio.to_thread((await self.koi_node.commands()).add, argument)
+        koi, seconds = self.koi_node, self._core.settings.timeouts.peer_introduction
+        return await asyncio.to_thread(connect, await koi.started(), koi.blocked, argument, seconds)
 
     async def remove_peer(self, argument: str) -> str:
         """Disconnect from a peer, and forget the pages that it has sent."""
-        rid = await asyncio.to_thread((await self.koi_node.commands()).remove, argument)
+        koi = self.koi_node
+        rid = await asyncio.to_thread(disconnect, await koi.started(), koi.blocked, argument)
         await asyncio.wrap_future(self._forget_untrusted())
         return rid
 

@@ -24,7 +24,6 @@ import mmap
 import os
 import tempfile
 import threading
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -50,7 +49,6 @@ if TYPE_CHECKING:
 
     from ..archive.store import ArchiveStore, StoredArchive
     from ..recipes.encoders import Search
-    from ..recipes.recipe import Published
     from ..unixfs.importer import Leaf
     from .store import DiskBlockstore
 
@@ -86,6 +84,7 @@ class Archives:
 
     def __init__(self, store: DiskBlockstore, files: ArchiveStore | None = None) -> None:
         self.store = store
+        self.pins = Pins(store)
         self._rebuild_locks = tuple(threading.Lock() for _ in range(64))
         """The hash of an archive chooses one, so that their number does not grow with the store."""
         with store_errors(store.folder):
@@ -153,7 +152,7 @@ class Archives:
                 raise NotFound(f"{file.filename} is gone: {error.strerror}") from None
         # Also for a known archive: an earlier call may have been killed just before this line.
         # Until here, only their age protects the new blocks from garbage collection.
-        Pins(self.store).add(archive.root, PIN)
+        self.pins.add(archive.root, PIN)
         return archive
 
     def open(self, sha256: str) -> StoredArchive:
@@ -199,7 +198,7 @@ class Archives:
                 return False
             db.execute("DELETE FROM leaves WHERE archive = ?", (archive.id,))
             db.execute("DELETE FROM archives WHERE id = ?", (archive.id,))
-            Pins(self.store).remove(archive.root, PIN)
+            self.pins.remove(archive.root, PIN)
             self.store.journal.write(Removed(sha256))
         self.files.delete(sha256)
         return True
@@ -221,8 +220,10 @@ class Archives:
         """Make the complete file from the recipe, and put it into `files`."""
         if archive.recipe is None:
             raise NotFound(f"the only copy of {archive.filename} is gone")
-        with self._scratch_file() as part:
-            with part.open("wb") as file:
+        handle, name = tempfile.mkstemp(dir=self.files.scratch, prefix="making-")
+        part = Path(name)
+        try:
+            with os.fdopen(handle, "wb") as file:
                 about = exporter.rebuild(self.store.get, archive.recipe, file.write)
             # `rebuild` has compared the bytes with the hash that the recipe states. Only the index
             # says that this recipe belongs to this archive, so that is checked, too.
@@ -230,6 +231,8 @@ class Archives:
                 raise ContentMismatch(f"the recipe of {archive.filename} is of another file")
             with store_errors(part):
                 return self.files.put(part, archive.sha256, archive.filename)
+        finally:
+            part.unlink(missing_ok=True)
 
     def _import(
         self, whole: StoredArchive, search: Search | None, *, split: bool = True
@@ -249,17 +252,18 @@ class Archives:
                 pass
             finally:
                 # Also after an error: the other thread reads `source`, which is about to be closed.
-                file = publishing.result()
+                file, profile = publishing.result()
             # Only the inner nodes. The leaves stay in the complete file, see `record_leaves`.
-            for node in file.file.nodes:
+            for node in file.nodes:
                 batch.add(node)
         # The batch is on disk by now, so the record never refers to blocks that a crash has lost.
         with self.store.index.write() as db:
             proved.write(db)
-            line = _line(whole, file, recipe)
+            cids = str(file.cid), str(profile.cid), None if recipe is None else str(recipe)
+            line = Added(whole.sha256, whole.filename, file.size, *cids)
             self.store.journal.write(line)
             number = record(db, line, int(self.store.clock()))
-            record_leaves(db, number, file.file.leaves)
+            record_leaves(db, number, file.leaves)
         found = self.find(whole.sha256)
         if found is None:
             raise NotFound(f"{whole.filename} was removed while it came in")
@@ -271,26 +275,11 @@ class Archives:
         )
         return None if row is None else _archive(row)
 
-    @contextmanager
-    def _scratch_file(self) -> Iterator[Path]:
-        handle, name = tempfile.mkstemp(dir=self.files.scratch, prefix="making-")
-        os.close(handle)
-        try:
-            yield Path(name)
-        finally:
-            Path(name).unlink(missing_ok=True)
-
 
 def _archive(row: tuple[int, bytes, str, int, bytes, bytes, bytes | None, int]) -> Archive:
     number, sha256, filename, size, root, profile, recipe, used = row
     recipe_cid = None if recipe is None else CID(recipe)
     return Archive(number, sha256.hex(), filename, size, CID(root), CID(profile), recipe_cid, used)
-
-
-def _line(whole: StoredArchive, file: Published, recipe: CID | None) -> Added:
-    recipe_cid = None if recipe is None else str(recipe)
-    root, profile = str(file.file.cid), str(file.profile.cid)
-    return Added(whole.sha256, whole.filename, file.file.size, root, profile, recipe_cid)
 
 
 def record(db: sqlite3.Connection, line: Added, now: int) -> int:

@@ -36,7 +36,7 @@ def declare(actions: Actions) -> None:
     )
 
 
-def run(args: argparse.Namespace) -> int:
+def run(args: argparse.Namespace) -> None:
     """Add the files; print a line for each."""
     for path in args.files:
         if path.is_dir():
@@ -55,9 +55,8 @@ def run(args: argparse.Namespace) -> int:
                     done += len(piece)
                     progress.show(total, done, path.name)
                 file = hasher.finish()
-            content.pins.add(file.cid)
+            content.archives.pins.add(file.cid)
             value = {"Name": path.name, "Hash": str(file.cid), "Size": str(file.tsize)}
             text = str(file.cid) if args.quiet else f"added {file.cid} {path.name}"
             print_value(args, value, text)
     kubo.update_daemon(home_settings(), "added to this home")
-    return 0
