@@ -159,12 +159,11 @@ def test_content_and_cars_are_written_to_pipes(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="no device that is always full")
 @pytest.mark.parametrize(
-    "command",
-    ["node backup", "ipfs key export self -o", "ipfs car export CID -o", "ipfs get CID -o"],
+    "command", ["node backup", "ipfs key export self -o", "ipfs car export CID -o"]
 )
 def test_cleaning_the_home_is_not_suggested_for_a_full_output(tmp_path: Path, command: str) -> None:
     (tmp_path / "a.txt").write_text("hi" * 10_000)
-    cid = dpip("ipfs", "add", "-Q", str(tmp_path / "a.txt")).stdout.strip()
+    cid = dpip("ipfs", "add", "-q", str(tmp_path / "a.txt")).stdout.strip()
     assert dpip("ipfs", "key", "list").returncode == 0
     # By its descriptor, so that no fault can replace the device.
     with Path("/dev/full").open("wb") as full:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import types
 import urllib.error
 import urllib.request
 from collections.abc import Iterator

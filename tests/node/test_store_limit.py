@@ -24,7 +24,7 @@ from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
 from dpip.store.bytecode import BytecodeStore
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.content_store import maintain, opened
+from dpip.store.content_store import Limit, maintain, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 

@@ -16,7 +16,6 @@ from dpip.base.errors import DpipError
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
 from dpip.store.bytecode import BytecodeStore
-from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import hot_size_of, splits_archives
 
 if TYPE_CHECKING:
@@ -77,7 +76,7 @@ class StoreMaintenance:
     async def run_if_due(self) -> None:
         """Run a round if one is due; cancelling this ends the round. Raises DpipError."""
         # Their number alone stays the same if one goes and one comes.
-        archives = totals(self._catalog)["archives"], additions(self._catalog)
+        archives = self._catalog.totals()["archives"], self._catalog.additions()
         now = time.monotonic()
         if archives != self._seen:
             self._seen, self._seen_at = archives, now
@@ -88,7 +87,7 @@ class StoreMaintenance:
         use = await asyncio.to_thread(self.use)
         if is_quiet or 0 < use.limit < use.size:
             result = await self._round(use.limit)
-            self._correction = result["size"] - totals(self._catalog)["archive_bytes"]
+            self._correction = result["size"] - self._catalog.totals()["archive_bytes"]
             self._done, self._protected = archives, result["protected"]
             await asyncio.to_thread(self._note_size)
         self._done_at = time.monotonic()
@@ -96,7 +95,7 @@ class StoreMaintenance:
     def _size(self) -> int:
         # Installs write bytecode without telling the node, so it is measured each time.
         bytecode = BytecodeStore(self._settings.home).size()
-        return max(0, totals(self._catalog)["archive_bytes"] + self._correction) + bytecode
+        return max(0, self._catalog.totals()["archive_bytes"] + self._correction) + bytecode
 
     def _note_size(self) -> None:
         total, _ = self._disk()
