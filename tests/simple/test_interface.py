@@ -5,7 +5,6 @@ from __future__ import annotations
 import doctest
 import subprocess
 import sys
-from types import ModuleType
 
 import pytest
 from tests.simple.fixture_index import FixtureIndex, wheel
@@ -23,11 +22,10 @@ def test_the_example() -> None:
     assert not results.failed
 
 
-@pytest.mark.parametrize("package", [dpip.simple, codecs])
-def test_a_lazy_package_has_the_names_that_it_lists(package: ModuleType) -> None:
-    assert [getattr(package, name).__name__ for name in package.__all__] == package.__all__
+def test_the_lazy_package_has_the_names_that_it_lists() -> None:
+    assert [getattr(codecs, name).__name__ for name in codecs.__all__] == codecs.__all__
     # Its modules have this name, but it is not part of the interface.
-    assert not hasattr(package, "is_valid_filename")
+    assert not hasattr(codecs, "is_valid_filename")
 
 
 def loaded_by(code: str) -> set[str]:

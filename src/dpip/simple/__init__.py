@@ -4,7 +4,9 @@ Ask the index at `index_url` for a project, in whichever format it has, and writ
 
     >>> import asyncio
     >>> from contextlib import aclosing
-    >>> from dpip.simple import IndexClient, decode_html_page, encode_html_page, normalize
+    >>> from dpip.simple.client import IndexClient
+    >>> from dpip.simple.codecs import decode_html_page, encode_html_page
+    >>> from dpip.simple.names import normalize
     >>> async def fetch(name):
     ...     async with aclosing(IndexClient(index_url)) as client:
     ...         return await client.project(normalize(name))
@@ -15,8 +17,7 @@ Ask the index at `index_url` for a project, in whichever format it has, and writ
     >>> [file.filename for file in decode_html_page(html, name=project.name).files]
     ['desk_lamp-1.0-py3-none-any.whl', 'desk_lamp-2.0-py3-none-any.whl']
 
-The names in `__all__` are enough to read an index. The whole interface is these twelve modules, and
-an import contract keeps the rest of dpip to them:
+The interface is these twelve modules, and an import contract keeps the rest of dpip to them:
 
     names              normalized project names, also from the name of a file
     filenames          what the name of a wheel or an sdist says, and whether it is safe
@@ -31,41 +32,5 @@ an import contract keeps the rest of dpip to them:
     client             requests to an index, with aiohttp
     server             answers to package tools, with Starlette
 
-Only the last two load a library for HTTP. Commands import the others when they start, and this
-module with them, so it imports its own names only when they are first used.
+Only the last two load a library for HTTP. Commands import the others when they start.
 """
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from dpip.simple.client import IndexClient
-    from dpip.simple.codecs import (
-        decode_html_page,
-        decode_json_page,
-        encode_html_page,
-        encode_json_page,
-    )
-    from dpip.simple.model import File, Project
-    from dpip.simple.names import normalize
-    from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
-else:
-
-    def __getattr__(name: str) -> object:
-        from dpip.base.lazy_names import find_name  # noqa: PLC0415 - commands do without it
-
-        return find_name(__name__, ["names", "model", "repository", "codecs", "client"], name)
-
-
-__all__ = [
-    "File",
-    "IndexClient",
-    "Project",
-    "ProjectNotFound",
-    "UpstreamInvalid",
-    "UpstreamUnavailable",
-    "decode_html_page",
-    "decode_json_page",
-    "encode_html_page",
-    "encode_json_page",
-    "normalize",
-]
