@@ -7,6 +7,7 @@ writer truncates it.
 from __future__ import annotations
 
 import os
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from dpip.base.system.files import read_at, remove, shared_descriptor, sync, sync_folder
@@ -22,6 +23,12 @@ PACK = 256 * 2**20
 """Size in bytes at which a new pack is started."""
 
 
+@lru_cache(256)
+def _path(folder: Path, pack: int) -> Path:
+    # Each read needs it, and making a Path costs more than opening the file.
+    return folder / f"{pack:08d}.pack"
+
+
 class Packs:
     """The pack files in a directory. Reading is thread-safe."""
 
@@ -32,7 +39,7 @@ class Packs:
 
     def path(self, pack: int) -> Path:
         """Return the path of a pack."""
-        return self._folder / f"{pack:08d}.pack"
+        return _path(self._folder, pack)
 
     def on_disk(self) -> Iterator[int]:
         """Yield the numbers of all pack files."""
