@@ -68,7 +68,7 @@ groups:
           description: "Run `dpip store gc`, or set store_size."
 
       - alert: DpipDiskUnusable
-        expr: dpip_problem{part="disk"} == 1 or dpip_faults_total{fault="read-only-home"} > 0
+        expr: dpip_problem{part="disk"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:

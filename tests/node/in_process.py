@@ -23,8 +23,7 @@ from dpip.cli.commands.node.process import settings_in
 from dpip.compose import build
 from dpip.home import Home
 from dpip.node.admin.settings import Launch
-from dpip.node.locked_home import locked_home
-from dpip.node.run import new_runner, serve_until_stopped
+from dpip.node.run import locked_home, new_runner, serve_until_stopped
 from dpip.node.supervisor import Supervisor, Task
 
 if TYPE_CHECKING:
@@ -121,8 +120,9 @@ class NodeThread:
         surroundings.use_variables(environ)
         self._context = contextvars.copy_context()
         try:
+            config = settings.load(flags)
             with (
-                locked_home(settings.load(flags)) as config,
+                locked_home(config),
                 surroundings.own_log(Home(config.home).log, config.log_level),
                 new_runner() as runner,
             ):

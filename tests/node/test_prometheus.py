@@ -34,7 +34,7 @@ SERIES = {
     "DpipBackgroundTaskFailing": {"dpip_background_task_up": "0x20"},
     "DpipRoutesUnreadable": {'dpip_problem{part="routes"}': "1x20"},
     "DpipDiskFillingUp": {"dpip_disk_free_bytes": "5x20", "dpip_disk_size_bytes": "100x20"},
-    "DpipDiskUnusable": {'dpip_faults_total{fault="read-only-home"}': "1x20"},
+    "DpipDiskUnusable": {'dpip_problem{part="disk"}': "1x20"},
     "DpipPeersFailing": {"dpip_peers": "3x20", "dpip_peers_failing": "2x20"},
     "DpipFewFileDescriptors": {
         'process_open_fds{job="dpip"}': "250x20",

@@ -284,7 +284,7 @@ def _as_user(home: Path) -> Iterator[bool]:
         # If the users cannot be listed, assume that there are some, so that no install loses its
         # node.
         has_others = True
-        # A node also serves from a home that is full or read-only.
+        # A running node goes on serving from a home that has become full or read-only.
         with contextlib.suppress(OSError, HomeNotWritable):
             # A node with this code has checked the formats, for which SQLite would be loaded.
             node = read_record(home)

@@ -13,17 +13,19 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip.base.errors import AlreadyRunning
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.system.processes import on_stop_request
 from dpip.client.ipc import process
+from dpip.client.ipc.process import home_lock
 from dpip.home import Home
 from dpip.node.http.server import serve
-from dpip.node.locked_home import locked_home
 from dpip.node.monitoring.logs import logging_to
 from dpip.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from contextlib import AbstractContextManager
 
     from dpip.node.admin.settings import Launch
     from dpip.node.lifecycle import Node
@@ -44,14 +46,24 @@ def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], 
     # Other users may have access to the home, but not to what the node writes.
     before = os.umask(0o077)
     try:
-        with locked_home(settings) as config, logging_to(log_file, settings.log_level):
-            if config.home != settings.home:
-                text = "%s is read-only: the node works on a copy in %s"
-                log.warning(text, settings.home, config.home, extra={"fault": "read-only-home"})
-            _run_until_stopped(config, launch, build)
+        with locked_home(settings), logging_to(log_file, settings.log_level):
+            _run_until_stopped(settings, launch, build)
     finally:
         os.umask(before)
     return 0
+
+
+def locked_home(settings: Settings) -> AbstractContextManager[None]:
+    """Lock a home for one node. Raises AlreadyRunning, HomeTooOld, HomeNotWritable and DiskFull."""
+    home = Home(settings.home)
+    if home.is_guest and settings.host in {"0.0.0.0", "::"}:
+        # Such as a second container on one volume. It would answer with another key than the first.
+        shared = home.shared
+        raise AlreadyRunning(
+            f"{shared.keeper()} is using {shared.root}, so only its node may serve the network",
+            hint=f"stop that node first. If that machine is gone for good, delete {shared.claim}",
+        )
+    return home_lock(settings.home)
 
 
 def _run_until_stopped(

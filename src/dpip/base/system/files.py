@@ -261,14 +261,3 @@ def user_id() -> int:
         return 0
     else:
         return os.geteuid()
-
-
-def is_read_only(path: "Path") -> bool:
-    """Return whether a path is on a file system that is mounted read-only."""
-    if sys.platform == "win32":
-        return False
-    else:
-        try:
-            return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
-        except OSError:
-            return False

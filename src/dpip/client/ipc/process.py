@@ -12,21 +12,19 @@ import json
 import os
 import sys
 import time
-from hashlib import sha256
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import __version__
 from dpip.base.errors import AlreadyRunning, HomeNotWritable
-from dpip.base.system.files import is_read_only, open_shared, remove, replace, user_id
+from dpip.base.system.files import open_shared, remove, replace
 from dpip.base.system.locks import is_held, try_lock
-from dpip.base.system.machines import is_own_directory
 from dpip.base.system.processes import is_suspended, resume, start_time
 from dpip.client.ipc.code import code_digest, code_state
 from dpip.home import Home, disk_errors, prepare
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from pathlib import Path
 
 STARTED_WITH = "DPIP_STARTED_WITH"
 """Variable that hands `RunningNode.variables` to a new node, as JSON."""
@@ -115,20 +113,17 @@ def node_record(home: Path, url: str) -> Iterator[None]:
 
 def read_record(home: Path) -> RunningNode | None:
     """Return the node of a home if it is running."""
-    for place in _places(home):
-        try:
-            with open_shared(Home(place).node_record) as file:
-                found = json.load(file)
-            # Another version may have more fields.
-            record = RunningNode(*map(found.get, RunningNode._fields))
-        except (AttributeError, OSError, ValueError):
-            continue
-        if is_alive(record):
-            return record
-        # Without start times, only the lock tells that a killed node has not left this record.
-        if record.pid and not (record.started and this_process()[1]) and is_locked(place):
-            return record
-    return None
+    try:
+        with open_shared(Home(home).node_record) as file:
+            found = json.load(file)
+        # Another version may have more fields.
+        record = RunningNode(*map(found.get, RunningNode._fields))
+    except (AttributeError, OSError, ValueError):
+        return None
+    # Without start times, only the lock tells that a killed node has not left this record.
+    if record.pid and not (record.started and this_process()[1]):
+        return record if is_locked(home) else None
+    return record if is_alive(record) else None
 
 
 def is_alive(node: RunningNode) -> bool:
@@ -139,7 +134,7 @@ def is_alive(node: RunningNode) -> bool:
 def may_signal(home: Path, node: RunningNode) -> bool:
     """Return whether the process of a record is certain to be the node of a home."""
     # A record may have been copied from another home, or have come with a repository.
-    return is_alive(node) and any(map(is_locked, _places(home)))
+    return is_alive(node) and is_locked(home)
 
 
 def resume_if_suspended(home: Path, node: RunningNode) -> None:
@@ -147,25 +142,6 @@ def resume_if_suspended(home: Path, node: RunningNode) -> None:
     if is_suspended(node.pid) and may_signal(home, node):
         resume(node.pid)
         sys.stderr.write(f"dpip: the node (process {node.pid}) was suspended; it now goes on\n")
-
-
-def _places(home: Path) -> list[Path]:
-    """Return where the node of a home may have its record and its lock."""
-    has_copy = is_read_only(home) and is_own_directory(temporary_home(home))
-    return [home, temporary_home(home)] if has_copy else [home]
-
-
-def temporary_home(home: Path) -> Path:
-    """Return the directory for the copy of a read-only home, see `stores.py`."""
-    import tempfile
-
-    try:
-        folder = tempfile.gettempdir()
-    except FileNotFoundError:
-        # /tmp is read-only as well; these are in memory.
-        folder = os.environ.get("XDG_RUNTIME_DIR") or "/dev/shm"
-    name = sha256(os.fsencode(home.resolve())).hexdigest()[:16]
-    return Path(folder) / f"dpip-{user_id()}-{name}"
 
 
 @functools.cache

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-faults = Counter({"damaged-file": 0, "damaged-state": 0, "read-only-home": 0, "wrong-hash": 0})
+faults = Counter({"damaged-file": 0, "damaged-state": 0, "wrong-hash": 0})
 """How often this process has logged a warning with each `fault` in its `extra`, for `/metrics`."""
 _FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 _SIZE = 4 * 2**20
