@@ -12,8 +12,9 @@ from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.garbage import ReachableBlocks, collect
-from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs.disk.pins import PARTIAL, Pins
 from dpip.ipfs.disk.store import DiskBlockstore
+from dpip.ipfs.unixfs import walk
 from dpip.ipfs.unixfs.nodes import DIRECTORY
 
 
@@ -36,6 +37,20 @@ def test_unpinned_blocks_are_removed(disk: DiskBlockstore, clock: Clock) -> None
     assert (done.blocks, done.size, done.kept) == (1, 4, 3)
     assert disk.has(kept)
     assert not disk.has(lost)
+
+
+@pytest.mark.parametrize("name", ["mine", f"{PARTIAL}mine"])
+def test_a_file_with_the_bytes_of_a_node_does_not_hide_its_children(
+    disk: DiskBlockstore, clock: Clock, name: str
+) -> None:
+    (child,) = fill(disk, [b"child"])
+    node = directory(disk, child)
+    lookalike = CID.of(disk.get(node))
+    root = directory(disk, lookalike, node, lookalike)
+    assert [block.cid for block in walk(disk, root)] == [root, lookalike, child]
+    Pins(disk).add(root, name)
+    clock.now += 7200
+    assert collect(Archives(disk)).blocks == 0
 
 
 def test_recent_blocks_are_kept(disk: DiskBlockstore, clock: Clock) -> None:

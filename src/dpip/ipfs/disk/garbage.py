@@ -183,6 +183,10 @@ class ReachableBlocks:
         self.partial: set[bytes] = set()
         """What partial pins reach. This keeps blocks, but no archive."""
         self.missing: set[CID] = set()
+        self._opened: set[bytes] = set()
+        """The nodes whose links were followed. To be in `seen` is not enough: a file in a wheel
+        may have the bytes, and so the multihash, of a node of another archive."""
+        self._opened_partial: set[bytes] = set()
 
     def update(self, progress: Callable[[int, int, str], object] = lambda *_: None) -> None:
         """Mark the blocks that new pins reach."""
@@ -213,13 +217,15 @@ class ReachableBlocks:
         stack, new = [root], []
         while stack:
             cid = stack.pop()
-            if cid.multihash in self.seen:
+            if cid.multihash in (self._opened if cid.codec in NODES else self.seen):
                 continue
-            self.seen.add(cid.multihash)
-            new.append(cid.multihash)
+            if cid.multihash not in self.seen:
+                self.seen.add(cid.multihash)
+                new.append(cid.multihash)
             stack += self._counterparts(cid)
             if cid.codec not in NODES:
                 continue  # file content has no links, so it need not be read
+            self._opened.add(cid.multihash)
             try:
                 stack += children(cid, self._store.get(cid))
             except NotFound:
@@ -228,15 +234,21 @@ class ReachableBlocks:
                 self.missing.add(cid)
         return new
 
+    def unmark(self, multihashes: Collection[bytes]) -> None:
+        """Take back the marks that `keep` has returned."""
+        self.seen.difference_update(multihashes)
+        self._opened.difference_update(multihashes)
+
     def _keep_stored(self, root: CID) -> None:
         """Mark what a partial pin reaches: the stored blocks below `root`, but no recipes."""
         stack = [root]
         while stack:
             cid = stack.pop()
-            if cid.multihash not in self.partial and self._store.has(cid):
+            if cid.multihash not in self._opened_partial and self._store.has(cid):
                 self.partial.add(cid.multihash)
                 if cid.codec not in NODES:
                     continue
+                self._opened_partial.add(cid.multihash)
                 # Anybody may have made these blocks. An invalid one must not stop the collection.
                 with suppress(NotFound, InvalidBlock):
                     stack += children(cid, self._store.get(cid))

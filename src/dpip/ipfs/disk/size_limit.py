@@ -172,7 +172,7 @@ def plan_removal(
                 space -= cost
                 continue
             # It was marked only to learn its cost.
-            marks.seen.difference_update(new)
+            marks.unmark(new)
             # An archive that would not fit into an empty store says nothing about the space that
             # is left. One wheel of 3 GB must not push everything older out of a store of 2 GB.
             is_full = cost <= limit * FILL

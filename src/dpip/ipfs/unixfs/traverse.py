@@ -1,7 +1,7 @@
 """DAG traversal: all blocks below a root, and differences between two roots.
 
 Traversals are depth-first in link order and visit each block once. They keep a set of visited
-hashes (about 40 bytes each) in memory, not the blocks.
+hashes (under 100 bytes each) in memory, not the blocks.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..blockstore import Block
-from ..cid import CID, DAG_CBOR, DAG_PB, IDENTITY
+from ..cid import CID, DAG_CBOR, DAG_PB, IDENTITY, RAW
 from ..errors import InvalidBlock, LimitExceeded
 from . import dag, hamt
 from .nodes import Kind
@@ -32,14 +32,20 @@ def walk(store: Blockstore, root: CID, seen: set[bytes] | None = None) -> Iterat
     missing block.
     """
     seen = set() if seen is None else seen
-    stack = [root]
+    stack, leaves = [root], set[bytes]()
     while stack:
         cid = stack.pop()
-        if cid.multihash in seen:
+        is_new = cid.multihash not in seen
+        if cid.codec != RAW and cid.multihash in leaves:
+            # A file had the bytes of this node. So the block is done, but not those below it.
+            leaves.remove(cid.multihash)
+        elif not is_new:
             continue
+        elif cid.codec == RAW:
+            leaves.add(cid.multihash)
         _add_seen(seen, cid)
         block = Block(cid, dag.get(store, cid))
-        if cid.hash_code != IDENTITY:
+        if is_new and cid.hash_code != IDENTITY:
             yield block
         stack += reversed(dag.children(block.cid, block.data))
 
