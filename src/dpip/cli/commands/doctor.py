@@ -85,7 +85,8 @@ def run(args: argparse.Namespace) -> int:
 def _node(home: Path) -> tuple[str | None, str]:
     """Return the URL of the node if it answers, and what is wrong with it."""
     if (node := read_record(home)) is None:
-        return None, ""
+        is_writable = os.access(home, os.W_OK) or not home.exists()
+        return None, "" if is_writable else "cannot start, because the home is not writable"
     try:
         control.health_of(home, node)
     except NotRunning as error:
