@@ -64,6 +64,7 @@ def test_a_stored_archive_is_found_by_its_name(run: Run) -> None:
         (part := archives.files.scratch / "part").write_bytes(content)
         archives.files.put(part, hashlib.sha256(content).hexdigest(), name)
     assert run("ls", name) == b"- 5 lamp/\n"
+    assert run("cat", name) == content
     assert run("ls", f"{name}/lamp/") == b"- 5 ?[2J\n"
 
 

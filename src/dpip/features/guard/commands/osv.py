@@ -9,6 +9,7 @@ from dpip import settings
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.transport import Transport
 from dpip.base.http.urls import without_credentials
+from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client.ipc.admin import Admin
@@ -51,7 +52,7 @@ def run(args: argparse.Namespace) -> int:
                 errors.append(error.message)
                 continue
             found.append({"feed": shown, "records": state.records, "invalid": state.invalid})
-            lines.append(f"{shown}: {state.records:,} records, {state.invalid:,} invalid")
+            lines.append(f"{shown}: {counted(state.records, 'record')}, {state.invalid:,} invalid")
     if (admin := Admin.find(loaded.home)) is not None:
         admin.post("reload")
     if errors:

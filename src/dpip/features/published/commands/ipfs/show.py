@@ -38,10 +38,12 @@ def declare(actions: Actions) -> None:
 def cat(args: argparse.Namespace) -> None:
     """Write a file to standard output."""
     with reading.opened(home_settings(), args.path) as store:
-        if place := inside.find(store, args.path):
+        place = inside.find(store, args.path)
+        # Without a slash, the name of a stored archive stands for the archive itself.
+        if place and "/" in args.path:
             pieces = recipes.read_file(store, *place)
         else:
-            pieces = unixfs.read(store, resolve_path(store, args.path))
+            pieces = unixfs.read(store, place[0] if place else resolve_path(store, args.path))
         sys.stdout.buffer.writelines(pieces)
 
 
