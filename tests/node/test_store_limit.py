@@ -56,7 +56,7 @@ def test_the_limit_suits_the_machine(
 
 def catalog_with(totals: dict[str, int]) -> Any:
     """Return a catalog that has only these totals, and no count of additions."""
-    return SimpleNamespace(read=lambda query: [] if "additions" in query else totals.items())
+    return SimpleNamespace(totals=totals.copy, additions=lambda: 0)
 
 
 @pytest.mark.parametrize("options", [{"host": "0.0.0.0"}, {"offline": True}])
@@ -136,14 +136,16 @@ def test_the_limit_is_that_of_the_disk_with_the_archives(
     (archives := tmp_path / "archives").mkdir()
     disks = {tmp_path: (20 * GB, 19 * GB, GB), archives: (1000 * GB, 0, 1000 * GB)}
     monkeypatch.setattr("shutil.disk_usage", disks.__getitem__)
-    use = StoreMaintenance(Settings(home=tmp_path), catalog_with({})).use()
+    use = StoreMaintenance(
+        Settings(home=tmp_path), catalog_with({"archives": 0, "archive_bytes": 0})
+    ).use()
     assert use.limit == 100 * GB
 
 
 @pytest.mark.process
 def test_bytecode_counts_the_same_before_and_after_a_round(tmp_path: Path) -> None:
     settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0))
-    maintenance = StoreMaintenance(settings, catalog_with({}))
+    maintenance = StoreMaintenance(settings, catalog_with({"archives": 0, "archive_bytes": 0}))
     BytecodeStore(tmp_path).put("a" * 64, "3.11", {"lamp.py": os.urandom(10**6)})
     assert maintenance.use().size == pytest.approx(10**6, rel=0.1)
     asyncio.run(maintenance.run_if_due())
