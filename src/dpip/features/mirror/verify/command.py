@@ -53,12 +53,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--index-url", metavar="URL", help="Upstream index (default: the configured one)"
     )
+    parser.add_argument(
+        "--offline", action="store_true", default=None, help="Do not contact upstream"
+    )
     add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:
     """Run the checks; returns the exit code."""
-    config = settings.load({"home": args.home, "index_url": args.index_url})
+    flags = {"home": args.home, "index_url": args.index_url, "offline": args.offline}
+    config = settings.load(flags)
     _check_options(args, offline=config.offline)
     names = list(dict.fromkeys(map(normalize, args.names)))
     lines = []
@@ -109,7 +113,7 @@ def _check_options(args: argparse.Namespace, *, offline: bool) -> None:
     elif args.complete:
         raise UsageError("--complete requires --index")
     if offline and args.index is not None:
-        hint = "set DPIP_OFFLINE=false for this command"
+        hint = "leave out --offline, or set DPIP_OFFLINE=false for this command"
         raise UsageError("cannot compare with upstream offline", hint=hint)
 
 
