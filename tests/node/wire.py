@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from functools import partial
 from typing import Any
 
-from aiohttp import web
-
-from dpip.node.http.asgi_adapter import answer
+from dpip.node.http.asgi_adapter import aiohttp_server
 from dpip.node.http.connection import ClientConnections, Connection
 from dpip.node.http.limits import Limits
 
@@ -44,7 +41,7 @@ class Wire(asyncio.Transport):
 async def converse(application: Any, packets: Iterable[bytes]) -> bytes:
     """Send packets to a new connection; return everything that the server sends."""
     wire = Wire()
-    server = web.Server(partial(answer, application))
+    server = aiohttp_server(application)
     connection = Connection(server, "127.0.0.1", Limits(), ClientConnections(10))
     connection.connection_made(wire)
     for packet in packets:

@@ -589,7 +589,7 @@ def _get(
     connection, login = None, {}
     try:
         if home is not None:
-            # On a read-only disk, the node may have no key.
+            # On a full disk, the node may have been unable to save its key.
             with contextlib.suppress(NotOurNode):
                 token = Owner(home).token()
                 # The node first proves that it knows the token, so that a stranger who has taken

@@ -225,15 +225,7 @@ def make_local_folder(shared: Path) -> Path:
     folder = local_folder(shared)
     folder.mkdir(mode=0o700, exist_ok=True)
     # Other users of the machine can guess its name.
-    if not is_own_directory(folder):
+    found = folder.lstat()
+    if not (stat.S_ISDIR(found.st_mode) and found.st_uid == user_id() and is_private(folder)):
         raise PermissionError(errno.EACCES, f"{folder} belongs to another user")
     return folder
-
-
-def is_own_directory(folder: Path) -> bool:
-    """Return whether a directory exists that only this user can access."""
-    try:
-        found = folder.lstat()
-    except OSError:
-        return False
-    return stat.S_ISDIR(found.st_mode) and found.st_uid == user_id() and is_private(folder)

@@ -16,12 +16,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from typing import TYPE_CHECKING, cast
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import unquote
 
 from aiohttp import HttpVersion10, HttpVersion11, web
-from aiohttp.http import HttpProcessingError
+from aiohttp.http import HttpProcessingError, RawRequestMessage
 from starlette.requests import Request
+from yarl import URL
 
 from dpip.base.handlers.requests import open_resources
 
@@ -62,7 +64,22 @@ def application_of(handler: Handler) -> ASGIApp:
     return application
 
 
-async def answer(application: ASGIApp, request: web.BaseRequest) -> web.StreamResponse:
+def aiohttp_server(application: ASGIApp) -> web.Server:
+    """Return the object to which each `Connection` passes its requests. Needs a running loop."""
+    return web.Server(partial(_answer, application), request_factory=_make_request)
+
+
+def _make_request(message: RawRequestMessage, *rest: Any) -> web.BaseRequest:
+    """Return aiohttp's request for what its parser has found, without the URL that it has decoded.
+
+    aiohttp fails, and answers nothing, if a request has no target or a host with invalid Punycode.
+    Applications get the target as the client sent it, so nobody needs the decoded one.
+    """
+    message = message._replace(url=URL(), path=message.path or "")
+    return web.BaseRequest(message, *rest, loop=asyncio.get_running_loop())  # type: ignore[misc]
+
+
+async def _answer(application: ASGIApp, request: web.BaseRequest) -> web.StreamResponse:
     """Answer a request. If the application fails, send an error or break the response off."""
     connection = cast("Connection", request.protocol)
     if not connection.is_admitted:

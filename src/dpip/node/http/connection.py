@@ -92,9 +92,9 @@ class Connection(web.RequestHandler):
             # behind "Connection: close" are one. So it gets the head alone.
             head, blank_line, rest = data.partition(b"\r\n\r\n")
             if rest:
-                super().data_received(head + blank_line)
+                self._parse(head + blank_line)
                 data = rest
-        super().data_received(data)
+        self._parse(data)
         if self._messages and not isinstance(self._messages[-1][0], RawRequestMessage):
             # aiohttp queues an error behind the request whose chunk it is about, which would wait
             # for the rest of its body for ever.
@@ -102,6 +102,14 @@ class Connection(web.RequestHandler):
             for body in (*current, *(body for _, body in self._messages)):
                 if not body.is_eof():
                     body.set_exception(web.RequestPayloadError("invalid chunk"))
+
+    def _parse(self, data: bytes) -> None:
+        try:
+            super().data_received(data)
+        except (IndexError, ValueError):
+            # aiohttp lets some errors of its URL library through, as for "http://[::1]:80@/", and
+            # would answer nothing. No request line has a null byte, so this makes it answer 400.
+            super().data_received(b"\0")
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Wake everything that waits for this client."""

@@ -8,14 +8,11 @@ import logging
 import socket
 import ssl
 import sys
-from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from aiohttp import web
-
 from dpip.base.errors import PortTaken, UsageError
-from dpip.node.http.asgi_adapter import answer
+from dpip.node.http.asgi_adapter import aiohttp_server
 from dpip.node.http.connection import ClientConnections, Connection
 from dpip.node.http.limits import Limits, raise_file_limit
 
@@ -58,7 +55,7 @@ async def serve(
     if max_connections < chosen.connections:
         log.warning("at most %d clients at once: the limit of open files is low", max_connections)
     clients = ClientConnections(max_connections)
-    server = web.Server(partial(answer, application))
+    server = aiohttp_server(application)
 
     async def connect(client: socket.socket, address: str) -> None:
         await Connection(server, address, chosen, clients).open(client, tls)
