@@ -63,3 +63,10 @@ def test_difference_is_proportional_to_the_change() -> None:
     held = tree(store, names)
     sent = list(difference(store, tree(store, {**names, "b7": b"new"}), held))
     assert len(sent) == 2
+
+
+def test_difference_tells_a_directory_from_a_file_with_its_bytes() -> None:
+    store = MemoryBlockstore()
+    root = tree(store, {"b": b"1"})
+    blocks = list(walk(store, root))
+    assert set(difference(store, root, CID.of(blocks[0].data))) == set(blocks)

@@ -43,7 +43,7 @@ def walk(store: Blockstore, root: CID, seen: set[bytes] | None = None) -> Iterat
             continue
         elif cid.codec == RAW:
             leaves.add(cid.multihash)
-        _add_seen(seen, cid)
+        _add_seen(seen, cid.multihash)
         block = Block(cid, dag.get(store, cid))
         if is_new and cid.hash_code != IDENTITY:
             yield block
@@ -60,16 +60,15 @@ def difference(store: Blockstore, root: CID, base: CID) -> Iterator[Block]:
     seen: set[bytes] = set()
     frontier, other = [root], [base]
     while frontier:
-        shared = {cid.multihash for cid in other}
-        fresh = [cid for cid in frontier if cid.multihash not in shared]
-        wanted = {cid.multihash for cid in frontier}
+        # CIDs are compared, not hashes: a file can have the bytes of a node, but has no children.
+        shared, wanted = set(other), set(frontier)
         blocks = []
-        for cid in fresh:
-            if cid.multihash not in seen:
-                _add_seen(seen, cid)
+        for cid in frontier:
+            if cid not in shared and cid.raw not in seen:
+                _add_seen(seen, cid.raw)
                 blocks.append(Block(cid, dag.get(store, cid)))
         yield from (block for block in blocks if block.cid.hash_code != IDENTITY)
-        other = _children(store, [cid for cid in other if cid.multihash not in wanted])
+        other = _children(store, [cid for cid in other if cid not in wanted])
         frontier = [child for block in blocks for child in dag.children(block.cid, block.data)]
 
 
@@ -78,8 +77,8 @@ def _children(store: Blockstore, cids: list[CID]) -> list[CID]:
     return [child for cid in nodes for child in dag.children(cid, dag.get(store, cid))]
 
 
-def _add_seen(seen: set[bytes], cid: CID) -> None:
-    seen.add(cid.multihash)
+def _add_seen(seen: set[bytes], key: bytes) -> None:
+    seen.add(key)
     if len(seen) > MAX_BLOCKS:
         raise LimitExceeded(f"a DAG of more than {MAX_BLOCKS} blocks")
 
