@@ -287,7 +287,8 @@ def _environment_with_pip(path: Path) -> str:
     (site,) = path.glob("lib/*/site-packages")
     for installed in Path(sysconfig.get_path("purelib")).glob("pip*"):
         if installed.name.partition("-")[0] == "pip":
-            (site / installed.name).symlink_to(installed)
+            # No link: a project that requires pip would replace the one that runs the benchmark.
+            shutil.copytree(installed, site / installed.name)
     return str(path)
 
 
