@@ -308,6 +308,7 @@ FORGED = {
     "metadata": (f"lamp/{LAMP.filename}.metadata", b"Name:", b"Requires-Dist: oil\nName:"),
     "unlisted": (f"lamp/{NEW_LAMP.filename}", b"", NEW_LAMP.content),
     "unlisted in the root": (NEW_LAMP.filename, b"", NEW_LAMP.content),
+    "quarantine": ("lamp/index.json", b'"active"', b'"quarantined"'),
     "other spelling": ("Oil/index.html", b"", LINK),
 }
 
@@ -333,7 +334,7 @@ def test_a_snapshot_has_only_what_is_shown(kind: str, use: Use, tmp_path: Path) 
     before = state()
     error = use(tmp_path / "other.car", code=1)
     assert "other.car is refused: " in error
-    assert name.removesuffix("/index.html") in error
+    assert (kind if kind == "quarantine" else name.removesuffix("/index.html")) in error
     assert main.main(["snapshot", "show", str(tmp_path / "other.car")]) == 1
     assert state() == before
 
@@ -424,6 +425,28 @@ def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:
     assert "different content" in error
     assert "use another home" in error
     assert state() == before
+
+
+def test_private_files_are_imported_all_or_none(use: Use, tmp_path: Path) -> None:
+    export(tmp_path / "a.car", [], [OIL, Archive("oil-1.0.zip", b"other")])
+    before = state()
+    assert "two sdists" in use(tmp_path / "a.car", "--include-private", code=1)
+    assert state() == before
+    export(tmp_path / "b.car", [], [OIL, Archive("can-1.0.tar.gz", OIL.content)])
+    use(tmp_path / "b.car", "--include-private")
+
+
+def test_a_private_file_cannot_be_moved_to_another_project(
+    use: Use, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Its own project would be left without files, and so come from upstream."""
+    export(tmp_path / "a.car", [], [SECRET])
+    use(tmp_path / "a.car", "--include-private")
+    monkeypatch.setattr(f"{__name__}.project_from_filename", lambda _: "other")
+    export(tmp_path / "b.car", [], [SECRET])
+    assert "already exists" in use(tmp_path / "b.car", "--include-private", code=1)
+    main.main(["snapshot", "show", str(tmp_path / "b.car")])
+    assert f"other/{SECRET.filename}" in capsys.readouterr().out
 
 
 def test_the_printed_cids_cover_the_private_packages(

@@ -104,6 +104,14 @@ def _log(database: sqlite3.Connection, entry: LogEntry) -> None:
 
 _RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project IN (?,?)"
 """The files of a project; takes `_pages` of its name."""
+_OF_OTHERS = "SELECT '', filename, 0 FROM uploads WHERE project NOT IN (?,?) AND filename=?"
+_TAKEN = f"{_RELEASED} UNION ALL {_OF_OTHERS}"
+"""The files that a new one may conflict with; takes `_pages` twice, and its file name.
+
+A snapshot or an import can list a file under any project. Replacing the row of another project
+could leave that without files, and make its name public. Such a row has no hash here, so that it
+always counts as other content.
+"""
 
 
 def _pages(project: str) -> tuple[str, str]:
@@ -132,7 +140,7 @@ def _insert(
 def _earlier_upload(
     rows: Iterable[tuple[str, str, bool]], filename: str, sha256: str
 ) -> tuple[str, bool] | None:
-    """Return the name of the same file in `_RELEASED` rows, and whether it is deleted.
+    """Return the name of the same file in `_TAKEN` rows, and whether it is deleted.
 
     Raises FileExists if the name has other content.
     """
@@ -202,12 +210,12 @@ class PrivatePackages:
     def add_file(self, upload: Upload, now: str, warning: str = "") -> bool:
         """List an uploaded file; return whether it is new.
 
-        Raises FileExists if the name was ever used for other content, in any spelling. That
-        includes deleted files: lock files may refer to them.
+        Raises FileExists if the name was ever used for other content, in any spelling, or for
+        another project. That includes deleted files: lock files may refer to them.
         """
         name, filename = upload.distribution.name, upload.distribution.filename
         with self._state.transaction() as database:
-            rows = database.execute(_RELEASED, _pages(name)).fetchall()
+            rows = database.execute(_TAKEN, (*_pages(name) * 2, filename)).fetchall()
             if earlier := _earlier_upload(rows, filename, upload.sha256):
                 filename, deleted = earlier
                 if not deleted:
@@ -280,7 +288,7 @@ class PrivatePackages:
 
     def check_file(self, project: str, filename: str, sha256: str) -> None:
         """Raise FileExists if `add_file` would."""
-        _earlier_upload(self._state.read(_RELEASED, *_pages(project)), filename, sha256)
+        _earlier_upload(self._state.read(_TAKEN, *_pages(project) * 2, filename), filename, sha256)
 
     def has_project(self, project: str) -> bool:
         """Return whether files were ever uploaded for a normalized project name."""

@@ -4,8 +4,9 @@ Nothing in the home changes before everything is verified. `verified` reads each
 file into the scratch folder, and checks all other blocks. Only then does `store_index` move the
 archives in, as if they had been downloaded.
 
-An index may have nothing but what its JSON pages list: `dpip snapshot show` prints that for
-approval, while a tool that uses a gateway reads the HTML pages, and can ask for any path.
+An index may have no path but those that its JSON pages list: `dpip snapshot show` prints that for
+approval, while a tool that uses a gateway reads the HTML pages, and can ask for any path. Its
+blocks can still carry bytes that no path leads to, as any archive can.
 
 Blocks that the file lacks may be in the home: `--since` leaves out those of an earlier snapshot.
 """
@@ -38,6 +39,7 @@ from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
 from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -184,6 +186,9 @@ def _of_project(
         entries = _entries(blocks, directory)
         as_json, as_html = (unixfs.resolve(blocks, directory, [x]).cid for x in (JSON_PAGE, PAGE))
         page = decode_json_page(b"".join(unixfs.read(blocks, as_json, 0, MAX_PAGE)))
+        if page.status == QUARANTINED:
+            # It would block upstream's files too, which the list of files does not show.
+            raise _forged(path, f"the page of {name} says that the project is quarantined")
         for file in page.files:
             if not is_sha256(file.sha256 or "") or not is_safe_filename(file.filename):
                 raise UpstreamInvalid(f"{file.filename!r} has an invalid name or no SHA-256")

@@ -17,7 +17,7 @@ import sys
 from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base import output
@@ -49,6 +49,7 @@ from dpip.features.published.snapshot_import import (
 from dpip.home import check_format, prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore
+from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
 from dpip.simple.upload import FileExists
 from dpip.store.content_store import NotInStore, opened, with_file_errors
@@ -355,6 +356,8 @@ def _import(
                 filename=file.filename,
                 sha256=file.sha256,
             )
+        # Only now, because files with the same content share the copy that this moves away.
+        for each in index.private:
             store_archive(archives, databases.catalog, each)
         store_index(archives, databases.catalog, index, storing.show)
     files = [each.file for each in (*index.public, *index.private)]
@@ -372,6 +375,9 @@ def _check_private(
             f"{path} has private packages: {_names(each.file for each in private)}",
             hint="add --include-private; these names will then never come from another index",
         )
+    if len({release_key(each.file.filename) for each in private}) < len(private):
+        # The second would be refused when the first is already listed.
+        raise FileExists(f"{path} has a private file twice, or two sdists of one release", hint="")
     routes = databases.routes()
     if of_team := [each.file for each in private if routes.source_of(each.file.project) == TEAM]:
         raise UsageError(
@@ -452,10 +458,7 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
         for group, is_private in ((public, False), (private, True))
         for file in sorted(group)
     ]
-    rows = [
-        (printable(file["filename"]), format_size(file["size"]), "private" * file["private"])
-        for file in files
-    ]
+    rows = [(_shown_name(x), format_size(x["size"]), "private" * x["private"]) for x in files]
     table = Table(("file", "size", ""), rows)
     answer = {
         "root": root,
@@ -468,6 +471,12 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
         sys.stderr.write(f"The snapshot {root} has {_summary([*public, *private])}\n")
         if private_root is not None:
             sys.stderr.write(f"Its private packages have the CID {private_root}\n")
+
+
+def _shown_name(file: dict[str, Any]) -> str:
+    """Return a file's name, and its project if the name hides that: it may become a private one."""
+    name, project = file["filename"], file["project"]
+    return printable(name if is_distribution_of(name, project) else f"{project}/{name}")
 
 
 def _list(config: Settings, args: argparse.Namespace) -> None:
