@@ -303,6 +303,19 @@ def test_blocks_are_private_if_upstream_needs_a_login(tmp_path: Path, index: Fix
         assert_only_for_readers(office, "acme-tool")
 
 
+def test_a_private_block_stays_private_when_its_name_is_given_back(tmp_path: Path) -> None:
+    with node(tmp_path / "office", "--offline") as office:
+        rid(office.url)
+        upload(office, "acme-tool", "1.0")
+        command(office, "block", "acme-tool==1.0", "--why", "has our password")
+        wait_for_queues(office)
+        command(office, "private", "give-back", "acme-tool", "--delete")
+    with node(office.home, "--offline") as office:
+        rid(office.url)
+        wait_for_queues(office)
+        assert_only_for_readers(office, "has our password")
+
+
 @pytest.mark.parametrize("was_lifted", [False, True])
 def test_why_a_private_block_was_lifted_is_private(office: AnyNode, was_lifted: bool) -> None:
     rid(office.url)

@@ -108,8 +108,11 @@ class VerdictNews:
             if own.issuer or own.action is Action.ALLOW or own in self._published:
                 continue
             ruling = replace(own, by="", issuer=str(node.identity.rid))
-            if self._is_private(own.subject):
-                node.processor.accept([KnowledgeObject.from_bundle(_private_verdict(ruling))])
+            private = _private_verdict(ruling)
+            # The reason of a private block stays private if its name becomes public later.
+            earlier = node.cache.read(private.rid)
+            if (earlier and earlier.contents == private.contents) or self._is_private(own.subject):
+                node.processor.accept([KnowledgeObject.from_bundle(private)])
                 # Peers may have a block from the time when the package was public. They must learn
                 # that it has ended, but not why.
                 if _lifts_public_block(ruling, node.cache):
