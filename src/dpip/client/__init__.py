@@ -1,1 +1,1 @@
-"""What runs in a command: the proxy for package tools, starting the node, setup and doctor."""
+"""What runs in a command: the proxy for package tools, starting the node, and the setup."""

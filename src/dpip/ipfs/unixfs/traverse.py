@@ -1,7 +1,7 @@
 """DAG traversal: all blocks below a root, and differences between two roots.
 
-Traversals are depth-first in link order and visit each block once. They keep a set of visited
-hashes (under 100 bytes each) in memory, not the blocks.
+`walk` goes depth-first in link order, and `difference` level by level. Both keep a set of what they
+have visited (under 100 bytes for each block) in memory, not the blocks.
 """
 
 from __future__ import annotations

@@ -139,8 +139,6 @@ class RelayedPages:
         self._core = core
         self._index = core.index
         self._pages = core.pages
-        self._rules = core.rules
-        self._defaults = core.defaults
         self._connections = connections
         self.links = LinkPages(core)
 
@@ -149,11 +147,11 @@ class RelayedPages:
         path = request.url.partition("?")[0]
         parent, _, last = path.removesuffix("/").rpartition("/")
         root, name = index_root(parent), unquote(last)
-        known = _known_indexes(self._defaults, request)
+        known = _known_indexes(self._core.defaults, request)
         # `--find-links` may also name a page of an index, which the rules of its project apply to.
         if request.url in request.context.link_pages and root not in known:
-            is_guarded = parent.endswith("/simple") and self._rules.has_any
-            if not is_guarded and index_root(path) not in self._defaults.roots:
+            is_guarded = parent.endswith("/simple") and self._core.rules.has_any
+            if not is_guarded and index_root(path) not in self._core.defaults.roots:
                 return PageAddress(request.url, LINKS)
         if root is None or not is_valid_name(name):
             return None
@@ -174,7 +172,7 @@ class RelayedPages:
 
     async def answer(self, request: ToolRequest, address: PageAddress) -> Response:
         """Return what the index answers, under the rules. Raises NotForPackages."""
-        await self._rules.wait_until_loaded()
+        await self._core.rules.wait_until_loaded()
         if request.http.method != "GET":
             raise NotForPackages("only complete pages are cached")
         has_rules, client = self._has_rules(request, address), self._client(request, address)
@@ -212,7 +210,7 @@ class RelayedPages:
 
     async def filtered(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a page as anybody may see it. Raises IndexRefusal and as `PageCache` does."""
-        await self._rules.wait_until_loaded()
+        await self._core.rules.wait_until_loaded()
         return await self._filtered(self._client(request, address), is_anonymous=True)
 
     async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
@@ -298,7 +296,7 @@ class RelayedPages:
     def _has_rules(self, request: ToolRequest, address: PageAddress) -> bool:
         if address.name == LINKS:
             return False
-        return self._rules.concern(self._index_url(request, address), address.name)
+        return self._core.rules.concern(self._index_url(request, address), address.name)
 
 
 def _known_indexes(defaults: DefaultIndexes, request: ToolRequest) -> set[str]:

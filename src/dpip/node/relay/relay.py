@@ -69,8 +69,6 @@ class Relay:
         self._core = core
         self._index = core.index
         self._own_pages = core.pages
-        self._rules = core.rules
-        self._defaults = core.defaults
         self._own = own
         self._connections = connections = ToolConnections(core.settings, core.index.upstream.health)
         self._pages = RelayedPages(core, connections)
@@ -83,12 +81,12 @@ class Relay:
         context = header(http, RELAY.encode())
         if context is None and not location and has_token(self._core.owner, http):
             # The URL of upstream may have a token in its path.
-            return uncached_json(await self._defaults.describe(self._own_pages.upstream))
+            return uncached_json(await self._core.defaults.describe(self._own_pages.upstream))
         if context is None or not has_token(self._core.owner, http):
             return await self.answer_without_proxy(self._own, http, location)
         try:
             # The node may have been restarted while a tool runs.
-            await self._defaults.load()
+            await self._core.defaults.load()
             request = ToolRequest(http, msgspec.json.decode(context, type=RelayContext))
             if not location:
                 # A command asks for `/upstream/` itself before it starts its proxy.
@@ -100,9 +98,9 @@ class Relay:
             request = await self._pages.links.with_listing(request)
             return await self._for_tools_cache(request, await self._answer_or_stand_in(request))
         except (NotForPackages, msgspec.DecodeError) as error:
-            await self._rules.wait_until_loaded()
+            await self._core.rules.wait_until_loaded()
             filename = location.rstrip("/").rpartition("/")[2]
-            await self._rules.check_filename(filename)
+            await self._core.rules.check_filename(filename)
             raise NotForPackages(str(error)) from None
 
     async def answer_without_proxy(self, own: HostPaths, http: Request, location: str) -> Response:
@@ -135,12 +133,12 @@ class Relay:
         await self._core.files.store_now()
         # With an older login than the tool's, the node would not take its pages for upstream's.
         await self._index.upstream.read_login_again()
-        found = await self._defaults.describe(self._own_pages.upstream)
+        found = await self._core.defaults.describe(self._own_pages.upstream)
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
         # Most commands need a certificate for just these hosts. This process has the library for
         # that loaded, which a command would have to import first.
         keep_certificate({origin(url)[1] for url in found["origins"]}, self._core.stored.home.tools)
-        is_guarded = self._rules.has_any or self._index.is_composed
+        is_guarded = self._core.rules.has_any or self._index.is_composed
         return found | {
             "file_origins": origins,
             "has_rules": found["has_routes"] or is_guarded,
@@ -153,7 +151,7 @@ class Relay:
         # The public index never replaces a file, and the digest in its URL refutes a wrong hash.
         is_checked = not context.sha256 or DigestPath.of(request.url) is not None
         if context.is_direct and not (
-            is_checked and self._defaults.is_at_public_index(request.location)
+            is_checked and self._core.defaults.is_at_public_index(request.location)
         ):
             await self._files.direct_urls.limit_caching(request, response)
         elif context.sha256 and not context.read_from:
@@ -229,7 +227,7 @@ class Relay:
             return await self._own_file(request)
         # The files of the public index are judged by their pages, however a command names them.
         if request.context.is_direct and not (
-            name and self._defaults.is_at_public_index(request.location)
+            name and self._core.defaults.is_at_public_index(request.location)
         ):
             return await self._files.answer_direct(request, name or "")
         if name is not None:
@@ -248,8 +246,8 @@ class Relay:
 
     async def _page(self, request: ToolRequest, address: PageAddress) -> Response:
         """Return a page from the one source that its name has."""
-        is_default = address.root in self._defaults.roots
-        if is_default and self._defaults.replaces(address.root):
+        is_default = address.root in self._core.defaults.roots
+        if is_default and self._core.defaults.replaces(address.root):
             return await self._own_page(request, address)
         if address.root == self._index.upstream.root and self._own.has_uploads_for(
             request.http, request.location, address.name
@@ -292,7 +290,7 @@ class Relay:
             return index_root(self._index.routes().source_of(name)) not in indexes
         # Other indexes may have their files on the same host.
         is_theirs = any(request.url.startswith(url) for url in indexes)
-        return not is_theirs and self._defaults.replaces_file(request.location)
+        return not is_theirs and self._core.defaults.replaces_file(request.location)
 
     async def _own_file(self, request: ToolRequest) -> Response:
         key = await self._own.key_of(self._own.request(request.http, request.location))
