@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import AnyNode, node
+from tests.node.nodes import NodeProcess, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 if sys.platform != "win32":
@@ -45,7 +45,7 @@ def _many_files() -> Iterator[None]:
 @pytest.fixture(params=["soft", "hard"])
 def limited(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[AnyNode]:
+) -> Iterator[NodeProcess]:
     """Run a node that starts with a limit of 1,024 open files."""
     flag = "-S -n" if request.param == "soft" else "-n"
     python = tmp_path / "python"
@@ -54,12 +54,12 @@ def limited(
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"))
         monkeypatch.setattr(sys, "executable", str(python))
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node_process(tmp_path / "home", "--index-url", index.url) as running:
             monkeypatch.undo()
             yield running
 
 
-def fetch(running: AnyNode, path: str, source: str) -> int:
+def fetch(running: NodeProcess, path: str, source: str) -> int:
     parts = urlsplit(running.url)
     assert parts.hostname is not None
     client = http.client.HTTPConnection(
@@ -73,7 +73,7 @@ def fetch(running: AnyNode, path: str, source: str) -> int:
 
 
 @pytest.mark.parametrize("sent", WAITS.values(), ids=list(WAITS))
-def test_idle_connections_do_not_block_other_clients(limited: AnyNode, sent: bytes) -> None:
+def test_idle_connections_do_not_block_other_clients(limited: NodeProcess, sent: bytes) -> None:
     address = urlsplit(limited.url).hostname, urlsplit(limited.url).port
     with contextlib.ExitStack() as held:
         for _ in range(HELD):
