@@ -1,7 +1,7 @@
 """Which code a process runs. A version number does not tell: a clone has many states under one.
 
 Each install compares its code with that of the node. Reading all files would delay it, so they are
-read only if their sizes or times differ, as for two installations of the same wheel.
+read only if a quick look finds a difference, as for two installations of the same wheel.
 """
 
 from __future__ import annotations
@@ -11,22 +11,18 @@ import functools
 import importlib.util
 import os
 from hashlib import sha256
-from operator import attrgetter
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from dpip.base.cache_directory import state
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _PACKAGES = ("dpip", "koinode")
 
 
 @functools.cache
 def code_state() -> str:
-    """Return a digest of the sizes and times of the source files."""
-    return sha256(" ".join(map(state, _sources())).encode()).hexdigest()
+    """Return a digest that changes when dpip is installed anew, or when its clone is edited."""
+    files = (path for root in _roots() for path in _records(root) or _sources(root))
+    return sha256(" ".join(map(state, files)).encode()).hexdigest()
 
 
 @functools.cache
@@ -34,22 +30,38 @@ def code_digest() -> str:
     """Return a digest of the content of the source files."""
     digest = sha256()
     # An editor may leave a link to nowhere.
-    for path in filter(os.path.isfile, _sources()):
+    for path in filter(os.path.isfile, (path for root in _roots() for path in _sources(root))):
         digest.update(Path(path).read_bytes())
     return digest.hexdigest()
 
 
-def _sources() -> Iterator[str]:
-    for spec in filter(None, map(importlib.util.find_spec, _PACKAGES)):
-        for root in spec.submodule_search_locations or ():
-            yield from _sources_in(root)
+def _roots() -> list[str]:
+    specs = filter(None, map(importlib.util.find_spec, _PACKAGES))
+    return [root for spec in specs for root in spec.submodule_search_locations or ()]
 
 
-def _sources_in(folder: str) -> Iterator[str]:
-    # `os.walk` takes almost twice as long.
+def _records(root: str) -> list[str]:
+    """Return the RECORD files of an installed package; a clone has none.
+
+    An installer writes that file each time, so one look at it does for hundreds of modules. The
+    price is that an edit by hand in site-packages is not noticed.
+    """
+    folder, package = os.path.split(root)
     with contextlib.suppress(OSError):
-        for entry in sorted(os.scandir(folder), key=attrgetter("name")):
-            if entry.name.endswith(".py"):
-                yield entry.path
-            elif entry.name != "__pycache__" and entry.is_dir(follow_symlinks=False):
-                yield from _sources_in(entry.path)
+        # `Path.glob` would first compile its pattern, which takes longer than all this.
+        names = sorted(name for name in os.listdir(folder) if name.startswith(f"{package}-"))  # noqa: PTH208
+        return list(filter(os.path.isfile, (f"{folder}/{name}/RECORD" for name in names)))
+    return []
+
+
+def _sources(root: str) -> list[str]:
+    # `os.walk` takes twice as long.
+    files, folders = [], [root]
+    while folders:
+        with contextlib.suppress(OSError):
+            for entry in os.scandir(folders.pop()):
+                if (name := entry.name).endswith(".py"):
+                    files.append(entry.path)
+                elif name != "__pycache__" and entry.is_dir(follow_symlinks=False):
+                    folders.append(entry.path)
+    return sorted(files)

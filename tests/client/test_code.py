@@ -1,0 +1,44 @@
+"""A command notices that its code is no longer that of the node."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dpip.client.ipc import code
+
+
+@pytest.fixture
+def package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    (folder := tmp_path / "lamp" / "parts").mkdir(parents=True)
+    (folder.parent / "__init__.py").touch()
+    (folder / "bulb.py").write_text("WATTS = 5\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(code, "_PACKAGES", ["lamp"])
+    return folder.parent
+
+
+def current_state() -> str:
+    return code.code_state.__wrapped__()
+
+
+def test_an_edit_of_a_clone_is_noticed(package: Path) -> None:
+    # An editable install leaves this folder in the clone.
+    (package.parent / "lamp.egg-info").mkdir()
+    before = current_state()
+    (package / "__pycache__").mkdir()
+    assert current_state() == before
+    (package / "parts" / "bulb.py").write_text("WATTS = 60\n")
+    assert current_state() != before
+
+
+def test_an_installed_package_is_known_by_its_record(package: Path) -> None:
+    for name in ("lamp", "lamp_shade"):
+        (package.parent / f"{name}-1.0.dist-info").mkdir()
+        (package.parent / f"{name}-1.0.dist-info" / "RECORD").write_text("first")
+    before = current_state()
+    (package.parent / "lamp_shade-1.0.dist-info" / "RECORD").write_text("second")
+    assert current_state() == before
+    (package.parent / "lamp-1.0.dist-info" / "RECORD").write_text("second")
+    assert current_state() != before
