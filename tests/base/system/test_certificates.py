@@ -6,6 +6,7 @@ import contextlib
 import hashlib
 import http.client
 import ssl
+import sys
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from cryptography.x509 import verification
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
+from dpip.base.system import roots
 from dpip.base.system.keychain import trusted_in_keychains
 from dpip.client.certificates import Authority, ProxyCertificates, certificate_for, trusted
 from dpip.client.proxy import NodeAccess, Proxy
@@ -74,6 +76,22 @@ def test_the_roots_of_the_system_are_trusted_beside_the_proxy(tmp_path: Path) ->
     bundle = trusted("", certificate_for({HOST}, tmp_path))
     assert b"PRIVATE KEY" not in bundle
     assert bundle.count(b"BEGIN CERTIFICATE") > 20
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has its roots in a store")
+@pytest.mark.parametrize("named", [None, "", "own.pem", "missing.pem"])
+def test_the_roots_of_the_system_are_those_of_the_ssl_module(
+    named: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("own.pem").write_bytes(b"own")
+    Path("fallback.pem").write_bytes(b"fallback")
+    monkeypatch.setattr(roots, "BUNDLES", ["fallback.pem"])
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    if named is not None:
+        monkeypatch.setenv("SSL_CERT_FILE", named)
+    expected = Path(ssl.get_default_verify_paths().cafile or "fallback.pem")
+    assert roots.system_roots().startswith(expected.read_bytes())
 
 
 @pytest.mark.parametrize(

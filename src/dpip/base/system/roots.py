@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import os
 import sys
 from pathlib import Path
 
@@ -17,9 +18,9 @@ BUNDLES = (
 
 def system_roots() -> bytes:
     """Return the authorities as PEM, with those that an administrator has added."""
-    import ssl
-
     if sys.platform == "win32":
+        import ssl
+
         server = ssl.Purpose.SERVER_AUTH.oid
         stored = (
             ssl.DER_cert_to_PEM_cert(certificate)
@@ -29,7 +30,11 @@ def system_roots() -> bytes:
         # Windows downloads a public authority only when it first needs it.
         return "".join(stored).encode() + _of_pip()
     else:
-        paths = filter(None, (ssl.get_default_verify_paths().cafile, *BUNDLES))
+        # `ssl` only wraps this function, and takes three times as long to import.
+        from _ssl import get_default_verify_paths
+
+        variable, built_in, *_ = get_default_verify_paths()
+        paths = (os.environ.get(variable, built_in), *BUNDLES)
         bundle = next(filter(Path.is_file, map(Path, paths)), None)
         found = bundle.read_bytes() if bundle else _of_pip()
         if sys.platform == "darwin":
