@@ -3,11 +3,11 @@
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
+from hashlib import sha256
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 
 from dpip.base.errors import UsageError
-from dpip.base.invitation import Invitation
 from dpip.base.quantities import OFF, parse_duration, parse_size
 from dpip.base.system.places import default_home
 from dpip.base.timeouts import Timeouts
@@ -130,6 +130,8 @@ def _parse_cluster_secret(text: str) -> str:
 
 
 def _parse_team(text: str) -> str:
+    from dpip.base.invitation import Invitation  # noqa: PLC0415 - rarely needed
+
     return text and Invitation.parse(text).text
 
 
@@ -325,6 +327,12 @@ def saved(home: Path) -> Settings:
 def comparable(settings: Settings) -> dict[str, str]:
     """Return all settings as text that is equal for equal values."""
     return {name: str(getattr(settings, name)).rstrip("/") for name in names()}
+
+
+def digests(settings: Settings) -> dict[str, str]:
+    """Return a digest of each `comparable` setting, for files that must not hold secrets."""
+    texts = comparable(settings)
+    return {name: sha256(os.fsencode(text)).hexdigest() for name, text in texts.items()}
 
 
 def as_text(name: str, value: Any) -> str:

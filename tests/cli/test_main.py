@@ -18,8 +18,19 @@ from dpip.cli.commands import pip
 
 pytestmark = pytest.mark.process
 
-SLOW_MODULES = """ast base64 configparser dataclasses datetime http.client netrc platformdirs shutil
-sqlite3 ssl tomllib"""
+SLOW_MODULES = """ast base64 binascii configparser dataclasses datetime http.client netrc
+platformdirs resource shlex shutil sqlite3 ssl tomllib dpip.features.team"""
+LIST_SLOW_PARTS = """
+import sys, typing
+from dpip.cli.main import main
+main(sys.argv[1:])
+print(*sys.modules)
+for record in tuple.__subclasses__():
+    fields = vars(record).get("__annotations__", {}).values()
+    if record.__module__.startswith("dpip") and typing.ForwardRef in map(type, fields):
+        print(f"{record.__name__}:annotated-with-text")
+"""
+"""With `from __future__ import annotations`, a NamedTuple compiles the type of each field."""
 
 
 def test_version(capsys: pytest.CaptureFixture[str]) -> None:
@@ -156,17 +167,17 @@ def test_run_does_without_the_slow_libraries(tmp_path: Path) -> None:
     """A command with nothing to do would spend much of its time on importing them."""
     (tmp_path / "pyproject.toml").write_text('[project]\nname = "app"\n')
     (uv := tmp_path / "uv").symlink_to(shutil.which("true") or "")
-    code = "import sys; from dpip.cli.main import main; main(sys.argv[1:]); print(*sys.modules)"
-    bundles = dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), os.devnull)
+    bundles = dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), "")
     environ = os.environ | bundles | {"DPIP_HOME": str(tmp_path / "home")}
     environ["PIP_CONFIG_FILE"] = os.devnull
     with node(tmp_path / "home", "--index-url", "http://127.0.0.1:9/simple/"):
         # The first run makes a certificate.
         for _ in range(2):
-            command = [sys.executable, "-c", code, "run", str(uv), "sync"]
+            command = [sys.executable, "-c", LIST_SLOW_PARTS, "run", str(uv), "sync"]
             loaded = subprocess.check_output(command, env=environ, cwd=tmp_path, text=True).split()
     assert "dpip.client.proxy" in loaded
     assert set(loaded) & set(SLOW_MODULES.split()) == set()
+    assert [word for word in loaded if word.endswith(":annotated-with-text")] == []
 
 
 def test_a_port_and_a_flag_are_read_without_msgspec() -> None:

@@ -110,7 +110,7 @@ from dpip.client.ipc.process import home_lock, node_record
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
 home, held = pathlib.Path(sys.argv[1]), contextlib.ExitStack()
 held.enter_context(home_lock(home))
-held.enter_context(node_record(home, "http://127.0.0.1:9"))
+held.enter_context(node_record(home, "http://127.0.0.1:9", {}))
 """
     with process(hanging, str(home)) as node:
         stopped = dpip("node", "stop", "--json", **expiring(node_stop=0))

@@ -25,7 +25,9 @@ from tests.waiting import until
 from dpip import __version__, settings
 from dpip.base.errors import NotRunning
 from dpip.client import control
+from dpip.client.ipc.admin import Admin
 from dpip.client.ipc.process import RunningNode, is_locked, read_record
+from dpip.client.node_link import NodeLink
 from dpip.home import Home
 
 pytestmark = pytest.mark.process
@@ -219,6 +221,15 @@ def test_a_program_that_outlives_dpip_keeps_its_network(index: FixtureIndex, kno
 
 
 @on_linux
+def test_dpip_waits_for_the_process_of_its_proxy(index: FixtureIndex) -> None:
+    """In a container without an init process, nobody else would: each run would leave a zombie."""
+    control.ensure_running(settings.load())
+    code = "import os; from dpip.cli.main import main; main(['run', 'true']); os.wait()"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert "No child processes" in done.stderr
+
+
+@on_linux
 def test_the_proxy_keeps_no_pipe_of_its_caller_open(index: FixtureIndex) -> None:
     """A shell waits for the end of `$(dpip run …)`, and gives `<(…)` as an open file."""
     (given, giving), (wait, release) = os.pipe(), os.pipe()
@@ -244,6 +255,32 @@ def test_a_shared_node_refuses_any_variable_that_it_would_ignore(
         monkeypatch.setenv("DPIP_MAX_FILE_SIZE", "1MB")
         with pytest.raises(control.SettingsDiffer, match="DPIP_MAX_FILE_SIZE"):
             control.ensure_running(settings.load())
+
+
+def test_a_variable_is_compared_with_what_a_shared_node_has_now(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The record of a node says how it has started, but some settings change while it runs."""
+    assert dpip("config", "set", "peer_port", "4801").returncode == 0
+    with node_process(home()):
+        assert dpip("config", "set", "peer_port", "4802").returncode == 0
+        monkeypatch.setenv("DPIP_PEER_PORT", "4802")
+        control.ensure_running(settings.load())
+        monkeypatch.setenv("DPIP_PEER_PORT", "4801")
+        with pytest.raises(control.SettingsDiffer, match="DPIP_PEER_PORT"):
+            control.ensure_running(settings.load())
+
+
+def test_a_shared_node_is_not_asked_for_settings_that_cannot_change(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = index.url.replace("://", "://ada:hunter2@")
+    with node(home(), "--index-url", url):
+        monkeypatch.setenv("DPIP_INDEX_URL", url)
+        monkeypatch.delattr(Admin, "get")
+        loaded = settings.load()
+        NodeLink(loaded, control.ensure_running(loaded), lambda _error: False)
+        assert "hunter2" not in Home(home()).node_record.read_text()
 
 
 def test_the_address_of_one_command_is_not_kept_for_the_next(

@@ -148,8 +148,10 @@ def rule_checks() -> list[Callable[[Settings], bool]]:
     return [has_closed_index, is_guarded]
 
 
-def node_checks() -> list[Callable[[Settings, RunningNode], None]]:
+def node_checks(settings: Settings) -> list[Callable[[Settings, RunningNode], None]]:
     """Return the checks of a running node before a tool uses it. They warn, or raise DpipError."""
+    if not settings.team:
+        return []  # each install would wait for the import
     from dpip.features.team.status import require_rules
 
     return [require_rules]

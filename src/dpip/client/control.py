@@ -167,12 +167,12 @@ def ensure_running(settings: Settings) -> RunningNode:
         if found and is_shared:
             if not has_other_users and is_outdated(found):
                 found = _successor(home, found)
-            _require_same(settings, partial(Admin(home, found).get, "settings"))
+            _require_same(settings, found)
             return found
         if is_shared or needs_port(home):
             # Others will use the node that is started here. So `DPIP_OFFLINE=1 dpip install` must
             # not leave them a node that differs from the settings in the file.
-            _require_same(settings, lambda: comparable(saved(home)))
+            _require_same(settings, None)
         if found and has_other_users:
             raise _in_use(found, variables)
         if found:
@@ -247,16 +247,20 @@ def outdated_warning(node: RunningNode) -> str:
     return f"the node still runs dpip {node.version}, not {__version__}: {RESTART_HINT}"
 
 
-def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) -> None:
-    """Raise SettingsDiffer if a variable differs from the setting of the shared node."""
+def _require_same(settings: Settings, node: RunningNode | None) -> None:
+    """Raise SettingsDiffer if a variable differs from the setting of a shared node.
+
+    None stands for the node that is about to start, with the settings in the file.
+    """
     # Only variables count. A shared node may well differ from the file, as after `dpip node start
     # --offline`: the user has started it that way.
     given = from_environment(os.environ).keys() - _HARMLESS
-    asked = {name: value for name, value in comparable(settings).items() if name in given}
-    if not asked:
-        return  # the usual case, which needs no request to the node
-    if differing := sorted(asked.items() - of_node().items()):
-        variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name, _ in differing)
+    if not given or (node and all(map(node.compare_settings(settings).get, given))):
+        return  # the usual cases, which need no request to the node
+    ours, home = comparable(settings), settings.home
+    theirs = Admin(home, node).get("settings") if node else comparable(saved(home))
+    if differing := sorted(name for name in given if theirs.get(name) != ours[name]):
+        variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name in differing)
         raise SettingsDiffer(f"the node is shared, and {variables} would change it for everybody")
 
 

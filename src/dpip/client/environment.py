@@ -31,11 +31,7 @@ from dpip.base.http.urls import index_root, origin
 from dpip.base.system.locks import try_lock
 from dpip.base.system.processes import is_in_foreground
 from dpip.base.system.programs import as_in_shell, find_program
-from dpip.client.certificates import (
-    DAY,
-    ProxyCertificates,
-    trusted,
-)
+from dpip.client.certificates import DAY, ProxyCertificates, trusted
 from dpip.client.proxy_process import serving
 from dpip.home import disk_errors
 
@@ -65,12 +61,16 @@ class CommandNotFound(DpipError):
 
 @contextlib.contextmanager
 def through_node(
-    proxy: Proxy, directory: Path, environ: Mapping[str, str], others: Collection[str] = ()
+    proxy: Proxy,
+    directory: Path,
+    environ: Mapping[str, str],
+    others: Collection[str] = (),
+    at_end: contextlib.ExitStack | None = None,
 ) -> Iterator[dict[str, str]]:
     """Run a proxy, and yield a copy of `environ` in which tools use it.
 
     `directory` keeps the certificate. Tools also ask the proxy for the URLs in `others`, which are
-    none of its indexes.
+    none of its indexes. For `at_end` see `serving`.
     """
     pip = settings_on(("proxy", "cert"), environ)
     bundles = _ca_bundles(environ, pip.get("cert"))
@@ -92,7 +92,7 @@ def through_node(
         return certificates
 
     folder, certificates, remove = in_new_folder(directory, prepare)
-    with serving(proxy, certificates, remove):
+    with serving(proxy, certificates, remove, at_end):
         changed = proxy_variables(proxy.url, [*proxy.known_places, *map(origin, others)], environ)
         changed |= {name: str(folder / f"{copies[own]}.pem") for name, own in bundles.items()}
         if proxy.takes_all_hosts:

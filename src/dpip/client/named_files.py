@@ -13,25 +13,17 @@ The texts may be a stranger's. A pattern that reads far ahead therefore matches 
 nothing there, with an empty group: otherwise it would read the same text again from the next start.
 """
 
-from __future__ import annotations
-
 import re
 import threading
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from dpip.base.http.urls import index_root, origin, without_credentials
-from dpip.client.command_files import (
-    CommandFiles,
-    ToolCommand,
-    read_text,
-)
+from dpip.client.command_files import CommandFiles, ToolCommand, read_text
 from dpip.resolver.project_files import hashes_in
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
 
 MAX_LINK_PAGES = 32
 _QUOTED = r'"(https?://[^"]+)"'

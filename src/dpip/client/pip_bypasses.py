@@ -12,15 +12,13 @@ word can be read in two ways, it takes the one that reports an option. The calle
 follows (`cli/commands/pip.py`).
 """
 
-from __future__ import annotations
-
 import os
 import re
-import shlex
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby, pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from dpip.base.http.pip_config import (
     configuration,
@@ -34,9 +32,6 @@ from dpip.base.system.places import PIP_FILE, environment_of, environment_progra
 from dpip.base.system.programs import find_program
 from dpip.client.command_files import ToolCommand, option_values
 from dpip.client.processes import package_tool
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
 
 _SAFE_NAMES = """
     abi all-releases break-system-packages build-constraint build-option cache-dir cert
@@ -160,6 +155,8 @@ def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
 
 def _shell_commands(text: str) -> list[list[str]]:
     """Return the commands that a word has for a shell."""
+    import shlex  # noqa: PLC0415 - few commands have a script
+
     if inner := re.search(_SUBSTITUTION, text):
         # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
         outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"

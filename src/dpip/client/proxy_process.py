@@ -44,11 +44,15 @@ _STAYS, _ENDS = b"+", b"-"
 
 @contextlib.contextmanager
 def serving(
-    proxy: Proxy, certificates: ProxyCertificates, clean_up: Callable[[], None]
+    proxy: Proxy,
+    certificates: ProxyCertificates,
+    clean_up: Callable[[], None],
+    at_end: contextlib.ExitStack | None,
 ) -> Iterator[None]:
     """Run a proxy for the programs that are started in the block; call `clean_up` when it ends.
 
-    After the block, `proxy.report` has what happened during it.
+    After the block, `proxy.report` has what happened during it. The proxy's process takes a moment
+    to end. A caller that has other work meanwhile passes `at_end`, whose exit then waits for it.
     """
     with contextlib.ExitStack() as stack:
         stack.callback(clean_up)
@@ -87,8 +91,7 @@ def serving(
                 if report and stays:
                     stack.pop_all()
                 else:
-                    with contextlib.suppress(ChildProcessError):
-                        os.waitpid(pid, 0)
+                    (at_end or stack).callback(_wait_for_end, pid)
         else:
             with in_threads(proxy, certificates):
                 yield
@@ -122,6 +125,12 @@ def _ask_for_report(channel: socket.socket, decision: bytes) -> bytes:
         channel.sendall(decision)
         return answer.read()
     return b""
+
+
+def _wait_for_end(pid: int) -> None:
+    # If the caller of dpip ignores SIGCHLD, the system leaves nothing to wait for.
+    with contextlib.suppress(ChildProcessError):
+        os.waitpid(pid, 0)
 
 
 def _report_at_end(proxy: Proxy, channel: socket.socket) -> bool:

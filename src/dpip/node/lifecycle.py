@@ -45,6 +45,7 @@ class Node:
         self._extend(extensions)
         self._http = NodeApplication(core, extensions, launch or Launch())
         self.routes, self.application = self._http.routes, self._http.asgi
+        self.fixed_settings = self._http.settings.fixed()
 
     def _extend(self, extensions: Extensions) -> None:
         """Hand the sources and filters of features to the parts that use them."""

@@ -1,16 +1,14 @@
 """Connection settings: proxies, certificates and trusted hosts, as pip understands them."""
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import os
 import threading
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Self
 
-from dpip.base.http.credentials import basic
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.urls import origin, split_credentials
 from dpip.base.system.proxies import system_proxy
@@ -18,7 +16,6 @@ from dpip.base.system.roots import BUNDLES, HAS_VERIFIER
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Iterable, Mapping
 
 _making_context = threading.Lock()
 
@@ -36,7 +33,7 @@ class ConnectionSettings(NamedTuple):
     trusted_hosts: tuple[str, ...] = ()
     """Hosts, or host:port, whose certificates are not checked."""
 
-    def trusting(self, hosts: Iterable[str]) -> ConnectionSettings:
+    def trusting(self, hosts: Iterable[str]) -> Self:
         """Return the same settings with more trusted hosts."""
         return self._replace(trusted_hosts=(*self.trusted_hosts, *hosts))
 
@@ -50,6 +47,8 @@ class ConnectionSettings(NamedTuple):
 
         Raises Unreachable for an unsupported kind of proxy.
         """
+        from dpip.base.http.credentials import basic  # noqa: PLC0415 - tools start without it
+
         scheme, host, _ = origin(url)
         proxy = self.https_proxy if scheme == "https" else self.http_proxy
         if self.bypasses_proxy(url):
@@ -70,7 +69,7 @@ class ConnectionSettings(NamedTuple):
         names = {host, f"{host}:{port}", f"[{host}]", f"[{host}]:{port}"}
         return not names.isdisjoint(map(str.lower, self.trusted_hosts))
 
-    def tls_context(self, url: str) -> ssl.SSLContext:
+    def tls_context(self, url: str) -> "ssl.SSLContext":
         """Return the TLS context for a host. Hosts with the same settings share one.
 
         Raises Unreachable if a certificate file cannot be read.
@@ -88,7 +87,7 @@ class Identity(NamedTuple):
     is_verified: bool = True
 
     @classmethod
-    def of(cls, authorization: str | None, connection: ConnectionSettings, url: str) -> Identity:
+    def of(cls, authorization: str | None, connection: ConnectionSettings, url: str) -> Self:
         """Return the identity of a client of `url`."""
         if not url.startswith("https:"):
             return cls(authorization)
@@ -130,7 +129,7 @@ def _matches(rule: str, host: str, port: int) -> bool:
 @lru_cache(32)
 def _context(
     certificates: tuple[str, ...], client_certificate: str, is_trusted: bool, /
-) -> ssl.SSLContext:
+) -> "ssl.SSLContext":
     import ssl  # noqa: PLC0415 - `dpip run` starts its command without it
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -21,22 +21,18 @@ loses them when it closes the file anywhere, so nothing else may open it.
 All this is for Linux with /proc. Elsewhere, every folder is this machine's.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re
 import stat
 import sys
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Self
 
 from .files import create, is_private, rename_new, user_id
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 CLAIM = "machine.lock"
 _JOB_VARIABLES = ("SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID")
@@ -64,7 +60,7 @@ class Claim(NamedTuple):
     has_locks: bool = False
 
     @classmethod
-    def decode(cls, data: bytes) -> Claim:
+    def decode(cls, data: bytes) -> Self:
         """Return the claim in a file. A damaged one is nobody's, so only the lock counts."""
         lines = data.decode(errors="replace").splitlines()
         if len(lines) != len(cls._fields):
@@ -76,11 +72,11 @@ class Claim(NamedTuple):
         locks = "locks" if self.has_locks else "no locks"
         return f"{self.boot}\n{self.namespaces}\n{self.host}\n{locks}\n".encode(errors="replace")
 
-    def is_same_machine(self, other: Claim) -> bool:
+    def is_same_machine(self, other: Self) -> bool:
         """Return whether two claims are of one machine, which may have been renamed."""
         return (self.boot, self.namespaces) == (other.boot, other.namespaces)
 
-    def may_replace(self, other: Claim, *, is_job: bool) -> bool:
+    def may_replace(self, other: Self, *, is_job: bool) -> bool:
         """Return whether this machine may take a folder from another, if it finds no lock."""
         if other.host == self.host and other.boot != self.boot:
             return True  # the same host after a reboot

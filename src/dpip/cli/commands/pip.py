@@ -311,7 +311,7 @@ def environment_through_node(
     is_single_install = tuple(words[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(words)
     origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
     access = NodeAccess(url, link.token, time.time() if is_single_install else None, link.connect)
-    with contextlib.ExitStack() as stack:
+    with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         for step in command_table.steps_around_tool():
             stack.enter_context(step(ToolRun(command, loaded, link, has_rules, direct)))
         # This runs after the proxy has ended, when the report is complete.
@@ -333,7 +333,7 @@ def environment_through_node(
         # With routes, tools may name the node itself: the proxy has the token for private packages.
         others = [*direct, *links, *([url] if has_routes else [])]
         tools = Home(loaded.home.absolute()).tools
-        environ = stack.enter_context(through_node(proxy, tools, own, others))
+        environ = stack.enter_context(through_node(proxy, tools, own, others, at_end))
         _add_variables(environ, command, url, plan["urls"][0])
         yield environ
 
@@ -355,7 +355,7 @@ def _link_to_node(loaded: Settings) -> NodeLink:
     from dpip.client.node_link import NodeLink
 
     node = control.ensure_running(loaded)
-    for check in command_table.node_checks():
+    for check in command_table.node_checks(loaded):
         check(loaded, node)
     return NodeLink(loaded, node, partial(_may_go_without_node, loaded))
 
@@ -409,10 +409,13 @@ def _is_relayed(
 
 def _locked_hashes(command: ToolCommand, loaded: Settings, sources: Sequence[str]) -> LockedHashes:
     """Return the hashes that a command allows. `sources` are its extra indexes and link pages."""
-    from dpip.base.http.public_hosts import PublicHosts
     from dpip.client.locked_hashes import LockedHashes, pins_of_command
 
     read = partial(pins_of_command, command)
+    if not sources:
+        return LockedHashes(read, are_public=True)
+    from dpip.base.http.public_hosts import PublicHosts
+
     return LockedHashes(read, are_public=all(map(PublicHosts(loaded.public_hosts).lists, sources)))
 
 

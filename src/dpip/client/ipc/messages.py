@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
@@ -36,11 +35,11 @@ class NodeResponse:
             if not line:
                 raise ValueError("the response is incomplete, or not HTTP")
             head += line.lower()
-        if not (status := re.match(rb"http/1\.[01] (\d{3})", head)):
+        if not (head.startswith(b"http/1.") and head[9:12].isdigit()):
             raise ValueError("the response is not HTTP")
-        self.status = int(status[1])
-        length = re.search(rb"\ncontent-length: *(\d+)", head)
-        self._length = int(length[1]) if length else None
+        self.status = int(head[9:12])
+        length = head.partition(b"\ncontent-length:")[2].partition(b"\r")[0].strip()
+        self._length = int(length) if length.isdigit() else None
 
     def json(self) -> Any:
         """Return the body as one JSON value."""

@@ -4,15 +4,15 @@
 the lock decides whether a node runs. On Linux without /proc, start times are unknown.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json
 import os
 import sys
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import NamedTuple
 
 from dpip import __version__
 from dpip.base.errors import AlreadyRunning, HomeNotWritable
@@ -21,10 +21,7 @@ from dpip.base.system.locks import is_held, try_lock
 from dpip.base.system.processes import is_suspended, resume, start_time
 from dpip.client.ipc.code import code_digest, code_state
 from dpip.home import Home, disk_errors, prepare
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
+from dpip.settings import Settings, digests
 
 STARTED_WITH = "DPIP_STARTED_WITH"
 """Variable that hands `RunningNode.variables` to a new node, as JSON."""
@@ -34,6 +31,8 @@ class RunningNode(NamedTuple):
     """A node's process. `started` tells it from other processes that had the same ID.
 
     `variables` is None unless a command has started the node for itself, see `control.py`.
+    `fixed_settings` has digests of the settings that do not change while it runs, so that a command
+    can compare them with its own without a request.
     """
 
     pid: int
@@ -43,12 +42,18 @@ class RunningNode(NamedTuple):
     variables: dict[str, str] | None = None
     code_state: str | None = None
     code_digest: str | None = None
+    fixed_settings: dict[str, str] | None = None
 
     def has_our_code(self) -> bool:
         """Return whether the node runs the same code as this process."""
         if self.version != __version__:
             return False
         return self.code_state == code_state() or self.code_digest == code_digest()
+
+    def compare_settings(self, settings: Settings) -> dict[str, bool]:
+        """Return for each of the `fixed_settings` whether it is the same as in `settings`."""
+        ours, theirs = digests(settings), self.fixed_settings or {}
+        return {name: digest == ours.get(name) for name, digest in theirs.items()}
 
 
 def attempts(seconds: float, pause: float) -> Iterator[None]:
@@ -94,11 +99,12 @@ def is_locked(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def node_record(home: Path, url: str) -> Iterator[None]:
+def node_record(home: Path, url: str, fixed_settings: dict[str, str]) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
     path = Home(home).node_record
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
-    record = RunningNode(*this_process(), url, __version__, variables, code_state(), code_digest())
+    code = code_state(), code_digest()
+    record = RunningNode(*this_process(), url, __version__, variables, *code, fixed_settings)
     temporary = path.with_suffix(".tmp")
     with disk_errors(path):
         temporary.write_text(json.dumps(record._asdict()) + "\n")

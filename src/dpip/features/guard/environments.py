@@ -61,7 +61,8 @@ def uv_tools(environ: Mapping[str, str]) -> Path:
 def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
     """Record and return the folders that exist. Errors are ignored: the install matters more."""
     records, found = Home(home).environments, set()
-    for folder in folders:
+    # Most are guesses that do not exist, which `resolve` takes longer to find out.
+    for folder in filter(os.path.exists, folders):
         with contextlib.suppress(OSError, RuntimeError):
             found.add(path := folder.resolve(strict=True))
             record = records / blake2b(bytes(path), digest_size=12).hexdigest()

@@ -134,7 +134,9 @@ class Relay:
         # With an older login than the tool's, the node would not take its pages for upstream's.
         await self._index.upstream.read_login_again()
         found = await self._core.defaults.describe(self._own_pages.upstream)
-        origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
+        # Each uv.lock names upstream too, whose hosts are in `found` already.
+        extra = (url for url in context.indexes if url != self._index.upstream.root)
+        origins = {url: await asyncio.to_thread(file_origins, url) for url in extra}
         # Most commands need a certificate for just these hosts. This process has the library for
         # that loaded, which a command would have to import first.
         keep_certificate({origin(url)[1] for url in found["origins"]}, self._core.stored.home.tools)

@@ -100,7 +100,7 @@ def decode(data: bytes) -> str:
     for mark, encoding in _MARKS:
         if data.startswith(mark):
             return data[len(mark) :].decode(encoding)
-    for line in data.split(b"\n")[:2]:
+    for line in data.split(b"\n", 2)[:2]:
         if line.startswith(b"#") and (match := re.search(_CODING, line)):
             return data.decode(match[1].decode("ascii"))
     return data.decode("utf-8")

@@ -3,16 +3,12 @@
 This is imported before each install, so it uses only the standard library.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from dpip.resolver.formats.toml_document import Keys, TomlDocument
+from dpip.resolver.formats.toml_document import Keys, TomlDocument
 
 TABLES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
     "uv.toml": (("uv", ("index",)),),
