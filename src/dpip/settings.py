@@ -330,7 +330,7 @@ def comparable(settings: Settings) -> dict[str, str]:
 
 
 def digests(settings: Settings) -> dict[str, str]:
-    """Return a digest of each `comparable` setting, for files that must not hold secrets."""
+    """Return a digest of each `comparable` setting, so that no password is written down."""
     texts = comparable(settings)
     return {name: sha256(os.fsencode(text)).hexdigest() for name, text in texts.items()}
 

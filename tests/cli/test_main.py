@@ -26,7 +26,7 @@ from dpip.cli.main import main
 main(sys.argv[1:])
 print(*sys.modules)
 for record in tuple.__subclasses__():
-    fields = vars(record).get("__annotations__", {}).values()
+    fields = getattr(record, "__annotations__", {}).values()
     if record.__module__.startswith("dpip") and typing.ForwardRef in map(type, fields):
         print(f"{record.__name__}:annotated-with-text")
 """
@@ -177,7 +177,8 @@ def test_run_does_without_the_slow_libraries(tmp_path: Path) -> None:
             loaded = subprocess.check_output(command, env=environ, cwd=tmp_path, text=True).split()
     assert "dpip.client.proxy" in loaded
     assert set(loaded) & set(SLOW_MODULES.split()) == set()
-    assert [word for word in loaded if word.endswith(":annotated-with-text")] == []
+    slow = [word for word in loaded if word.endswith(":annotated-with-text")]
+    assert slow == [], "remove `from __future__ import annotations` from their modules"
 
 
 def test_a_port_and_a_flag_are_read_without_msgspec() -> None:

@@ -128,12 +128,31 @@ def test_the_node_of_another_command_does_not_replace_a_killed_one(index: Fixtur
             assert "DPIP_COOLDOWN would change it for everybody" in tool.finish()
 
 
-def test_a_node_with_options_is_not_replaced_by_one_without(index: FixtureIndex) -> None:
-    with node_process(home(), "--offline") as offline, running() as tool:
-        offline.kill()
-        assert "502" in tool.say(f"{index.url}lamp/")
-        assert "a new one would lack its offline; start it as before" in tool.finish()
+@pytest.mark.parametrize(
+    "record", [{}, {"settings": None}, {"settings": [1]}], ids=["current", "older", "damaged"]
+)
+def test_a_node_with_options_is_not_replaced_by_one_without(
+    index: FixtureIndex, record: dict[str, object]
+) -> None:
+    with node_process(home(), "--offline") as offline:
+        change_record(**record)
+        with running() as tool:
+            offline.kill()
+            assert "502" in tool.say(f"{index.url}lamp/")
+            assert "a new one would lack its offline; start it as before" in tool.finish()
     assert index.requests == []
+
+
+def test_a_node_is_not_replaced_by_one_with_settings_that_it_never_read(
+    index: FixtureIndex,
+) -> None:
+    assert dpip("config", "set", "cooldown", "7 days").returncode == 0
+    with node_process(home()) as guarded:
+        Home(home()).config.write_text("")
+        with running() as tool:
+            guarded.kill()
+            assert "502" in tool.say(f"{index.url}lamp/")
+            assert "a new one would lack its cooldown" in tool.finish()
 
 
 def test_without_rules_a_node_that_cannot_be_restarted_is_passed_by(index: FixtureIndex) -> None:
@@ -144,10 +163,14 @@ def test_without_rules_a_node_that_cannot_be_restarted_is_passed_by(index: Fixtu
         assert tool.finish() == "dpip: not cached: responses from 127.0.0.1\n"
 
 
-def make_outdated() -> RunningNode:
+def change_record(**fields: object) -> RunningNode:
     path = Home(home()).node_record
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"version": "0.0.0.dev0"}))
+    path.write_text(json.dumps(json.loads(path.read_text()) | fields))
     return control.running(home())
+
+
+def make_outdated() -> RunningNode:
+    return change_record(version="0.0.0.dev0")
 
 
 @pytest.mark.full_except("of a command")
@@ -271,7 +294,7 @@ def test_a_variable_is_compared_with_what_a_shared_node_has_now(
             control.ensure_running(settings.load())
 
 
-def test_a_shared_node_is_not_asked_for_settings_that_cannot_change(
+def test_a_shared_node_that_has_started_with_the_same_settings_is_not_asked(
     index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     url = index.url.replace("://", "://ada:hunter2@")

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
-from dpip.client.ipc.admin import connect
+from dpip.client.ipc.admin import Admin, connect
 from dpip.client.ipc.owner import Owner
 from dpip.client.ipc.process import read_record
-from dpip.settings import SELECT_PACKAGES
+from dpip.settings import SELECT_PACKAGES, comparable
 
 if TYPE_CHECKING:
     import socket
@@ -25,7 +25,7 @@ class NodeLink:
     """Connects to `node`, which has the settings of this command, and restarts it if it ends.
 
     `may_go_without` returns whether tools may ask their hosts themselves if that fails with an
-    error; with `index_url` or `offline` they never do.
+    error; with `index_url` or `offline` they never do. Raises the errors of `Admin`.
     """
 
     def __init__(
@@ -37,10 +37,12 @@ class NodeLink:
         self.token = Owner(settings.home).token()
         self.on_restart: Callable[[], None] = lambda: None
         """Tells a new node what the former one was told."""
-        is_same = node.compare_settings(settings) if node.variables is None else {}
-        self._own_settings = [name for name in SELECT_PACKAGES if not is_same.get(name, True)]
-        """Those by which a node that the user has started selects other packages. Any that are not
-        fixed follow the configuration file, as they would in a new node."""
+        self._own_settings: list[str] = []
+        """Those by which a node that the user has started selects other packages."""
+        # Most have started with the settings of this command, and need not be asked.
+        if node.variables is None and not node.has_started_with(settings, SELECT_PACKAGES):
+            ours, theirs = comparable(settings), Admin(settings.home, node).get("settings")
+            self._own_settings = [key for key in SELECT_PACKAGES if theirs.get(key) != ours[key]]
         self._is_given_up = False
         self._restarting = threading.Lock()
 

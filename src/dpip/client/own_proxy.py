@@ -49,7 +49,7 @@ _CERTIFICATE_HOST = "localhost"
 
 
 class HomeNode:
-    """The running node of a home. Raises the errors of `Admin`."""
+    """The running node of a home. Raises the errors of `NodeLink`."""
 
     def __init__(self, settings: Settings, node: RunningNode) -> None:
         self.settings = settings

@@ -42,8 +42,8 @@ class NodeApplication:
         self._core = core
         self._extensions = extensions
         self._stats = RequestStats(traffic=core.traffic)
-        self.settings = LiveSettings(core.settings, launch, extensions.live_settings)
-        self.shared_home = SharedHome(core, self.settings, self._reload)
+        self._settings = LiveSettings(core.settings, launch, extensions.live_settings)
+        self.shared_home = SharedHome(core, self._settings, self._reload)
         self._policy = policy = Policy(
             core.access,
             core.owner,
@@ -110,7 +110,7 @@ class NodeApplication:
         """Build the admin API."""
         core, extensions = self._core, self._extensions
         refusals = Refusals(core, self._stats.recent, extensions.explainers)
-        live = self.settings
+        live = self._settings
 
         async def stop() -> None:
             core.stop.set()

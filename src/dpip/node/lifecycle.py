@@ -41,11 +41,12 @@ class Node:
         self.core = core
         self.settings, self.stored, self.stop = core.settings, core.stored, core.stop
         self.index, self.pages, self.supervisor = core.index, core.pages, core.supervisor
+        self.live_settings = [name for names in extensions.live_settings for name in names]
+        """The settings that can change without a restart."""
         self._services = extensions.services
         self._extend(extensions)
         self._http = NodeApplication(core, extensions, launch or Launch())
         self.routes, self.application = self._http.routes, self._http.asgi
-        self.fixed_settings = self._http.settings.fixed()
 
     def _extend(self, extensions: Extensions) -> None:
         """Hand the sources and filters of features to the parts that use them."""

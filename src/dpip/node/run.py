@@ -131,12 +131,12 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
     `on_ready` gets the URL as soon as commands can find the node. Raises PortTaken, HomeNotWritable
     and DiskFull.
     """
-    settings, fixed = node.settings, node.fixed_settings
+    settings = node.settings
     with contextlib.ExitStack() as until_stopped:
 
         def ready(url: str) -> None:
             node.prepare(url)
-            until_stopped.enter_context(process.node_record(settings.home, url, fixed))
+            until_stopped.enter_context(process.node_record(settings, url, node.live_settings))
             log.info("ready at %s", url)
             on_ready(url)
             node.start_background(url)

@@ -79,7 +79,9 @@ def test_the_roots_of_the_system_are_trusted_beside_the_proxy(tmp_path: Path) ->
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has its roots in a store")
-@pytest.mark.parametrize("named", [None, "", "own.pem", "missing.pem"])
+@pytest.mark.parametrize(
+    "named", [None, "", "own.pem", "missing.pem", pytest.param("x" * 300, id="cannot be looked up")]
+)
 def test_the_roots_of_the_system_are_those_of_the_ssl_module(
     named: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

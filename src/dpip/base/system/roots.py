@@ -35,8 +35,9 @@ def system_roots() -> bytes:
 
         variable, built_in, *_ = get_default_verify_paths()
         paths = (os.environ.get(variable, built_in), *BUNDLES)
-        bundle = next(filter(Path.is_file, map(Path, paths)), None)
-        found = bundle.read_bytes() if bundle else _of_pip()
+        # Not `Path.is_file`, which raises an error for a folder that this user may not enter.
+        bundle = next(filter(os.path.isfile, paths), None)
+        found = Path(bundle).read_bytes() if bundle else _of_pip()
         if sys.platform == "darwin":
             from .keychain import added_roots
 

@@ -311,10 +311,11 @@ def environment_through_node(
     is_single_install = tuple(words[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(words)
     origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
     access = NodeAccess(url, link.token, time.time() if is_single_install else None, link.connect)
+    # `at_end` waits for the process of the proxy, which meanwhile ends beside the steps in `stack`.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         for step in command_table.steps_around_tool():
             stack.enter_context(step(ToolRun(command, loaded, link, has_rules, direct)))
-        # This runs after the proxy has ended, when the report is complete.
+        # This runs after the proxy has sent its report.
         stack.callback(_wait_until_stored, loaded, report)
         proxy = Proxy(
             access,

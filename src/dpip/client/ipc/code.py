@@ -44,7 +44,7 @@ def _records(root: str) -> list[str]:
     """Return the RECORD files of an installed package; a clone has none.
 
     An installer writes that file each time, so one look at it does for hundreds of modules. The
-    price is that an edit by hand in site-packages is not noticed.
+    price is that a change without an installer, such as a patch by hand, is not noticed.
     """
     folder, package = os.path.split(root)
     with contextlib.suppress(OSError):

@@ -10,7 +10,7 @@ import json
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -31,8 +31,9 @@ class RunningNode(NamedTuple):
     """A node's process. `started` tells it from other processes that had the same ID.
 
     `variables` is None unless a command has started the node for itself, see `control.py`.
-    `fixed_settings` has digests of the settings that do not change while it runs, so that a command
-    can compare them with its own without a request.
+    `settings` has digests of those with which it has started, so that a command can compare them
+    without a request. The `live_settings` among them may have changed since. A node of an earlier
+    version has neither.
     """
 
     pid: int
@@ -42,7 +43,8 @@ class RunningNode(NamedTuple):
     variables: dict[str, str] | None = None
     code_state: str | None = None
     code_digest: str | None = None
-    fixed_settings: dict[str, str] | None = None
+    settings: dict[str, str] | None = None
+    live_settings: list[str] | None = None
 
     def has_our_code(self) -> bool:
         """Return whether the node runs the same code as this process."""
@@ -50,10 +52,10 @@ class RunningNode(NamedTuple):
             return False
         return self.code_state == code_state() or self.code_digest == code_digest()
 
-    def compare_settings(self, settings: Settings) -> dict[str, bool]:
-        """Return for each of the `fixed_settings` whether it is the same as in `settings`."""
-        ours, theirs = digests(settings), self.fixed_settings or {}
-        return {name: digest == ours.get(name) for name, digest in theirs.items()}
+    def has_started_with(self, settings: Settings, names: Iterable[str]) -> bool:
+        """Return whether the node is known to have started with these ones of `settings`."""
+        ours, theirs = digests(settings), self.settings
+        return isinstance(theirs, dict) and all(theirs.get(name) == ours[name] for name in names)
 
 
 def attempts(seconds: float, pause: float) -> Iterator[None]:
@@ -99,12 +101,13 @@ def is_locked(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def node_record(home: Path, url: str, fixed_settings: dict[str, str]) -> Iterator[None]:
+def node_record(settings: Settings, url: str, live_settings: list[str]) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
-    path = Home(home).node_record
+    path = Home(settings.home).node_record
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
-    code = code_state(), code_digest()
-    record = RunningNode(*this_process(), url, __version__, variables, *code, fixed_settings)
+    pid, started = this_process()
+    digested = code_state(), code_digest(), digests(settings)
+    record = RunningNode(pid, started, url, __version__, variables, *digested, live_settings)
     temporary = path.with_suffix(".tmp")
     with disk_errors(path):
         temporary.write_text(json.dumps(record._asdict()) + "\n")

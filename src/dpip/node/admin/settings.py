@@ -63,13 +63,6 @@ class LiveSettings:
         """Return the settings in force, as text."""
         return settings.comparable(self._current)
 
-    def fixed(self) -> dict[str, str]:
-        """Return digests of the settings that `reload_settings` never changes."""
-        flags = (name for name, value in self._launch.flags.items() if value is not None)
-        # Options and variables override the file, whatever is written there later.
-        live = set[str]().union(*self._appliers) - {*flags, *settings.from_environment(os.environ)}
-        return {n: digest for n, digest in settings.digests(self._current).items() if n not in live}
-
     async def launch(self) -> dict[str, Any] | None:
         """Return what a restart needs; None if the node belongs to a terminal or a service."""
         if not self._launch.is_background:
