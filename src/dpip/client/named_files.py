@@ -35,13 +35,14 @@ _IN_PYLOCK = (
     rf'(?:(?:\{{|\[packages\.\w+\.hashes\])[^{{}}\[]*?sha256 = "{_HASH}")?'
 )
 """uv writes the hashes of a file into an inline table, pip into one of their own."""
-_DIRECT_IN_LOCK = (
-    rf"source = \{{ url = {_QUOTED}",  # uv.lock
-    rf"archive = \{{ ?url = {_QUOTED}",  # pylock.toml by uv
-    rf"\[packages\.archive\]\s*url = {_QUOTED}",  # pylock.toml by pip
-    rf'type = "url"\s*url = {_QUOTED}',  # poetry.lock
-)
-_DIRECT_IN_PDM_LOCK = rf"\nurl = {_QUOTED}"
+_DIRECT_IN_LOCK = {
+    "source = { url": rf"source = \{{ url = {_QUOTED}",  # uv.lock
+    "archive = {": rf"archive = \{{ ?url = {_QUOTED}",  # pylock.toml by uv
+    "[packages.archive]": rf"\[packages\.archive\]\s*url = {_QUOTED}",  # pylock.toml by pip
+    'type = "url"': rf'type = "url"\s*url = {_QUOTED}',  # poetry.lock
+}
+"""Patterns by how they begin. Looking for that is quicker than compiling them."""
+_DIRECT_IN_PDM_LOCK = {"\nurl = ": rf"\nurl = {_QUOTED}"}
 _DIRECT_IN_PIPFILE_LOCK = rf'"file": {_QUOTED}([^{{}}]*)'
 
 _ARCHIVE = r"\.(?:whl|zip|tar|tar\.gz|tgz|tar\.bz2|tar\.xz)"
@@ -205,11 +206,11 @@ def _add_lock(found: NamedFiles, text: str) -> None:
     entries = re.findall(_IN_PYLOCK if "[[packages]]" in text else _IN_LOCK, text)
     found.add_locked([(url, sha256) for url, sha256 in entries if sha256])
     is_of_pdm = "\ncontent_hash = " in text
-    for pattern in (_DIRECT_IN_PDM_LOCK,) if is_of_pdm else _DIRECT_IN_LOCK:
-        for package in text.split("[[package") if re.search(pattern, text) else ():
+    for start, pattern in (_DIRECT_IN_PDM_LOCK if is_of_pdm else _DIRECT_IN_LOCK).items():
+        for package in text.split("[[package") if start in text else ():
             if urls := re.findall(pattern, package):
                 _add_direct(found, urls, hashes_in(package))
-    for url, fields in re.findall(_DIRECT_IN_PIPFILE_LOCK, text):
+    for url, fields in re.findall(_DIRECT_IN_PIPFILE_LOCK, text) if '"file": ' in text else ():
         _add_direct(found, [url], hashes_in(fields))
 
 
@@ -228,8 +229,8 @@ def _add_direct(found: NamedFiles, urls: Iterable[str], hashes: set[str]) -> Non
 
 def _urls_in(text: str) -> list[str]:
     """Return the URLs of the archives in a text, with their fragments."""
-    if "://" not in text:
-        return []  # as for most projects, which then need neither pattern
+    if "://" not in text or not any(mark in text for mark in ("@", ".whl", ".zip", ".t")):
+        return []  # as for most projects and for the URL of an index, which need neither pattern
     # uv allows the semicolon of a marker directly after a URL.
     urls = *re.findall(_ARCHIVE_IN_TEXT, text), *re.findall(_AFTER_NAME, text)
     return [url.rstrip(";") for url in urls if url]

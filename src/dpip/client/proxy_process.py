@@ -39,7 +39,7 @@ CHECK_INTERVAL = 1.0
 """Seconds between searches for programs that have outlived their command."""
 _FIRST_DESCRIPTOR = 100
 """Shell scripts use the lower ones for themselves."""
-_STAYS, _ENDS = b"+", b"-"
+_REPORT, _STAYS, _ENDS = b"?", b"+", b"-"
 
 
 @contextlib.contextmanager
@@ -82,11 +82,13 @@ def serving(
                 yield
             finally:
                 os.close(inherited)
+                with contextlib.suppress(OSError):
+                    channel.sendall(_REPORT)
                 # In the other process, this search would take turns with a thread that may still
                 # be loading libraries, and so last as long as that.
                 stays = _is_used(proxy, watched)
                 os.close(watched)
-                if report := _ask_for_report(channel, _STAYS if stays else _ENDS):
+                if report := _read_report(channel, _STAYS if stays else _ENDS):
                     proxy.report.add_encoded(report)
                 if report and stays:
                     stack.pop_all()
@@ -119,7 +121,7 @@ def _serve(proxy: Proxy, certificates: ProxyCertificates) -> None:
                 proxy.report.node_errors.add(f"the proxy could not start: {error}")
 
 
-def _ask_for_report(channel: socket.socket, decision: bytes) -> bytes:
+def _read_report(channel: socket.socket, decision: bytes) -> bytes:
     """Tell the proxy whether it stays; return its report, or nothing if it has died."""
     with channel, contextlib.suppress(OSError), channel.makefile("rb") as answer:
         channel.sendall(decision)
@@ -135,12 +137,13 @@ def _wait_for_end(pid: int) -> None:
 
 def _report_at_end(proxy: Proxy, channel: socket.socket) -> bool:
     """Send the report when the command has ended; return whether the proxy stays."""
-    with channel:
-        # If dpip was killed, nothing arrives, and its command may still run.
-        stays = channel.recv(1) != _ENDS
-        with contextlib.suppress(OSError):
-            channel.sendall(proxy.report.encode())
-    return stays
+    with channel, contextlib.suppress(OSError):
+        # dpip first asks for the report, and meanwhile finds out whether the proxy is still used.
+        channel.recv(1)
+        channel.sendall(proxy.report.encode())
+        channel.shutdown(socket.SHUT_WR)
+        return channel.recv(1) != _ENDS
+    return True  # dpip was killed, and its command may still run
 
 
 def _wait_for_programs(proxy: Proxy, watched: int) -> None:

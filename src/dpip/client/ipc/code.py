@@ -21,7 +21,7 @@ _PACKAGES = ("dpip", "koinode")
 @functools.cache
 def code_state() -> str:
     """Return a digest that changes when dpip is installed anew, or when its clone is edited."""
-    files = (path for root in _roots() for path in _records(root) or _sources(root))
+    files = [path for root in _roots() for path in _records(root) or _sources(root)]
     return sha256(" ".join(map(state, files)).encode()).hexdigest()
 
 
