@@ -304,6 +304,10 @@ def test_a_shared_node_that_has_started_with_the_same_settings_is_not_asked(
         loaded = settings.load()
         NodeLink(loaded, control.ensure_running(loaded), lambda _error: False)
         assert "hunter2" not in Home(home()).node_record.read_text()
+        # It may have taken over a setting that the file had in between.
+        Home(home()).config.write_text("# edited")
+        with pytest.raises(AttributeError, match="get"):
+            NodeLink(loaded, control.ensure_running(loaded), lambda _error: False)
 
 
 def test_the_address_of_one_command_is_not_kept_for_the_next(

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dpip import __version__
+from dpip.base.cache_directory import state
 from dpip.base.errors import AlreadyRunning, HomeNotWritable
 from dpip.base.system.files import open_shared, remove, replace
 from dpip.base.system.locks import is_held, try_lock
@@ -32,8 +33,9 @@ class RunningNode(NamedTuple):
 
     `variables` is None unless a command has started the node for itself, see `control.py`.
     `settings` has digests of those with which it has started, so that a command can compare them
-    without a request. The `live_settings` among them may have changed since. A node of an earlier
-    version has neither.
+    without a request. The `live_settings` among them may have changed since, but only after a
+    change of the configuration file, whose fingerprint at the start is `config_state`. A node of an
+    earlier version has none of the three.
     """
 
     pid: int
@@ -45,6 +47,7 @@ class RunningNode(NamedTuple):
     code_digest: str | None = None
     settings: dict[str, str] | None = None
     live_settings: list[str] | None = None
+    config_state: str | None = None
 
     def has_our_code(self) -> bool:
         """Return whether the node runs the same code as this process."""
@@ -108,6 +111,7 @@ def node_record(settings: Settings, url: str, live_settings: list[str]) -> Itera
     pid, started = this_process()
     digested = code_state(), code_digest(), digests(settings)
     record = RunningNode(pid, started, url, __version__, variables, *digested, live_settings)
+    record = record._replace(config_state=state(str(Home(settings.home).config)))
     temporary = path.with_suffix(".tmp")
     with disk_errors(path):
         temporary.write_text(json.dumps(record._asdict()) + "\n")

@@ -42,8 +42,7 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
         if value and option in {"--target", "-t", "--prefix", "--python", "-p"}:
             path = Path(value)
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
-    program = Path(command[0]).stem if command else ""
-    if program == "uvx" or (program == "uv" and not {"tool", "uvx"}.isdisjoint(words)):
+    if command and Path(command[0]).stem in {"uv", "uvx"}:
         names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
         yield from (folder for folder in uv_tools(environ).glob("*") if folder.name in names)
     with contextlib.suppress(OSError):
