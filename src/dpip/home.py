@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 # The formats of the databases that have had an older one. They are here, and not beside their
 # tables, so that a home can be refused before any of them is opened.
-STATE_FORMAT = 3
+OLDEST_STATE_FORMAT = 3
 CATALOG_FORMAT = 11
 OLDEST_CATALOG_FORMAT = 10
 PEER_DATABASE_FORMAT = 2
@@ -228,7 +228,7 @@ def check_format(home: Path) -> None:
             raise HomeTooOld(f"{path} has the format {layout}, which this release does not read")
     paths = Home(home)
     formats = {
-        paths.state: STATE_FORMAT,
+        paths.state: OLDEST_STATE_FORMAT,
         paths.catalog: OLDEST_CATALOG_FORMAT,
         paths.peer_database: PEER_DATABASE_FORMAT,
         **{paths.published_index(name): PUBLISHED_INDEX_FORMAT for name in paths.published_names()},

@@ -5,7 +5,7 @@ this database says which names are private, so an empty one never takes its plac
 beside it says that the home has one, and without a readable one nothing runs until the owner
 restores a backup.
 
-The file has one format, so its tables are all made here, and a missing one counts as damage.
+Its tables are all made in `state_schema.py`, and a missing one counts as damage.
 Features have the queries on theirs. The core reads only what says which names and files are private
 and whether there are rules, which must hold without the features too (decision 40).
 
@@ -19,51 +19,21 @@ import contextlib
 import json
 import sqlite3
 import threading
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import DpipError
-from dpip.base.system.databases import DatabaseFormat
-from dpip.home import STATE_FORMAT, Home, disk_errors, prepare, protect
+from dpip.home import Home, disk_errors, prepare, protect
 from dpip.simple.routing import PRIVATE, add_team_routes, project_of
 from dpip.store import disk_reserve, shared_state
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
+from dpip.store.state_schema import FORMAT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
 T = TypeVar("T")
-_DDL = """
-CREATE TABLE tokens (
-  id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
-  created TEXT NOT NULL, expires TEXT
-) WITHOUT ROWID;
-CREATE TABLE uploads (
-  filename TEXT PRIMARY KEY, project TEXT NOT NULL, version TEXT NOT NULL,
-  sha256 TEXT NOT NULL, size INTEGER NOT NULL, requires_python TEXT, metadata BLOB NOT NULL,
-  is_wheel INTEGER NOT NULL, uploaded TEXT NOT NULL, owner TEXT NOT NULL, yanked TEXT,
-  attestations TEXT, deleted INTEGER NOT NULL DEFAULT 0
-) WITHOUT ROWID;
-CREATE INDEX uploads_by_project ON uploads (project, filename);
-CREATE TABLE routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
-CREATE TABLE rulings (
-  topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
-);
-CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
-CREATE TABLE teams (
-  key TEXT PRIMARY KEY, is_joined INTEGER NOT NULL, serial INTEGER NOT NULL,
-  confirmed_at REAL NOT NULL, routes TEXT NOT NULL, rules BLOB NOT NULL
-);
-CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER NOT NULL);
-CREATE TABLE upload_log (
-  filename TEXT NOT NULL, at TEXT NOT NULL, action TEXT NOT NULL, user TEXT NOT NULL,
-  reason TEXT NOT NULL
-);
-CREATE INDEX upload_log_by_file ON upload_log (filename);
-"""
-TABLES = (
-    "tokens", "uploads", "routes", "rulings", "blocked_nodes", "teams", "own_rules", "upload_log",
-)  # fmt: skip
 _MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
 
 
@@ -98,11 +68,9 @@ class State:
         def schema() -> str:
             if had_one:
                 raise StateLost(f"{self._path} is missing or empty; it lists the private names")
-            return _DDL
+            return FORMAT.schema()
 
-        # With FULL, SQLite does not sync the deletion of its rollback journal, and a power cut
-        # undoes the last commit.
-        format_ = DatabaseFormat(STATE_FORMAT, schema, TABLES, "DELETE", synchronous="EXTRA")
+        format_ = replace(FORMAT, schema=schema)
         with _damage_as_loss():
             self._connection, _ = open_database(self._path, format_, repair=False)
         protect(self._path)

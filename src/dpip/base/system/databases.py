@@ -1,7 +1,8 @@
 """SQLite files with format versions and recovery from damage.
 
-The format version is the file's `PRAGMA user_version`. Formats without an upgrade are refused. A
-damaged file is renamed, never deleted, and its readable rows are copied into a new one.
+The format version is the file's `PRAGMA user_version`. An older file is migrated when it is opened,
+in one transaction, or refused if there is no migration for it. A damaged file is renamed, never
+deleted, and its readable rows are copied into a new one.
 """
 
 from __future__ import annotations
@@ -13,14 +14,14 @@ import shutil
 import sqlite3
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from .files import FULL_SYNC, rename_new, sync
+from .files import FULL_SYNC, rename_new, sync, sync_folder
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
 
 BUSY_SECONDS = 60.0
 MIN_FREE_BYTES = 2**17
@@ -39,12 +40,26 @@ class FormatTooOld(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class Migration:
+    """The step from one format of a database to the next.
+
+    `sql` runs first. Each function in `then` gets the connection and the folder of the database,
+    and does what SQL cannot, such as reading rows from another file. All of it runs in one
+    transaction, so the functions must not commit, and must change nothing but this database.
+    """
+
+    sql: str
+    then: tuple[Callable[[sqlite3.Connection, Path], None], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class DatabaseFormat:
     """Format of a database file.
 
     `schema` returns the SQL statements that fill a new file. `tables` are rescued when the file is
     damaged. `journal_mode` and `synchronous` are the values of those pragmas of SQLite.
-    `upgrade` is the SQL that brings a file of the version before this one up to date, if any does.
+    `migrations` are keyed by the version that they lead to. With `keeps_copy`, a file is copied
+    before it is migrated, for example from `state.db` to `state.format-3.db`.
     """
 
     version: int
@@ -52,11 +67,12 @@ class DatabaseFormat:
     tables: tuple[str, ...] = ()
     journal_mode: str = "WAL"
     synchronous: str = "FULL"
-    upgrade: str = ""
+    migrations: Mapping[int, Migration] = field(default_factory=dict)
+    keeps_copy: bool = False
 
 
 def connect(path: Path, format_: DatabaseFormat) -> sqlite3.Connection:
-    """Open or create a database. Raises FormatTooNew, FormatTooOld and sqlite3.Error.
+    """Open or create a database. Raises FormatTooNew, FormatTooOld, OSError and sqlite3.Error.
 
     Reads only a few pages, whatever the file's size, so damage elsewhere is found later.
     """
@@ -70,7 +86,7 @@ def connect(path: Path, format_: DatabaseFormat) -> sqlite3.Connection:
         database.execute(f"PRAGMA synchronous={format_.synchronous}")
         database.execute(FULL_SYNC)
         if _version(database) != format_.version:
-            _create_or_refuse(database, path, format_)
+            create_or_migrate(database, path, format_)
         for table in format_.tables:
             if not columns(database, table):
                 raise _incomplete(table)
@@ -155,31 +171,40 @@ def _mark(path: Path) -> Path:
     return path.with_suffix(".damaged")
 
 
-def _create(path: Path, format_: DatabaseFormat) -> None:
-    """Create a database in a temporary file and link it into place: this syncs the disk once."""
+@contextlib.contextmanager
+def _scratch_beside(path: Path) -> Iterator[Path]:
+    """Yield a new, empty file that only its owner can read, and delete it in the end."""
     handle, name = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}-")
     os.close(handle)
-    scratch = Path(name)
     try:
+        yield Path(name)
+    finally:
+        Path(name).unlink(missing_ok=True)
+
+
+def _create(path: Path, format_: DatabaseFormat) -> None:
+    """Create a database in a temporary file and link it into place: this syncs the disk once."""
+    with _scratch_beside(path) as scratch:
         with contextlib.closing(sqlite3.connect(scratch, isolation_level=None)) as database:
             database.execute("PRAGMA synchronous=OFF")
             database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
-            _create_or_refuse(database, path, format_)
+            create_or_migrate(database, path, format_)
         with scratch.open("rb+") as file:
             sync(file.fileno())
         with contextlib.suppress(OSError):
             # Another process may have created it, or the file system has no hard links.
             rename_new(scratch, path)
-    finally:
-        scratch.unlink(missing_ok=True)
 
 
 def _version(database: sqlite3.Connection) -> int:
     return int(database.execute("PRAGMA user_version").fetchone()[0])
 
 
-def _create_or_refuse(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
-    """Create the tables of a new file, whose version is 0; upgrade or refuse an older one."""
+def create_or_migrate(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
+    """Create the tables of a new file, whose version is 0, or migrate an older one.
+
+    Raises FormatTooNew, FormatTooOld, OSError and sqlite3.Error. The file is unchanged then.
+    """
     with database:
         database.execute("BEGIN IMMEDIATE")
         # Another process may have created them while this one waited.
@@ -189,13 +214,52 @@ def _create_or_refuse(database: sqlite3.Connection, path: Path, format_: Databas
                 f"{path} has format {version}, but this release reads formats up to"
                 f" {format_.version} only"
             )
-        can_upgrade = bool(format_.upgrade) and version == format_.version - 1
-        if 0 < version < format_.version and not can_upgrade:
-            raise FormatTooOld(f"{path} has format {version}, which this release does not read")
-        if version < format_.version:
-            for statement in _statements(format_.upgrade if can_upgrade else format_.schema()):
-                database.execute(statement)
-            database.execute(f"PRAGMA user_version={format_.version}")
+        if version == format_.version:
+            return
+        if version == 0:
+            _execute(database, format_.schema())
+        else:
+            _migrate(database, path, format_, version)
+        database.execute(f"PRAGMA user_version={format_.version}")
+
+
+def _migrate(
+    database: sqlite3.Connection, path: Path, format_: DatabaseFormat, version: int
+) -> None:
+    later_versions = range(version + 1, format_.version + 1)
+    if not all(later in format_.migrations for later in later_versions):
+        raise FormatTooOld(f"{path} has format {version}, which this release does not read")
+    if format_.keeps_copy:
+        _keep_copy(path, path.with_suffix(f".format-{version}{path.suffix}"))
+    for later in later_versions:
+        migration = format_.migrations[later]
+        _execute(database, migration.sql)
+        for step in migration.then:
+            step(database, path.parent)
+
+
+def _keep_copy(path: Path, target: Path) -> None:
+    """Copy a database durably. The caller holds its write lock, so the copy is the last state."""
+    with _scratch_beside(path) as scratch:
+        snapshot(path, scratch)
+        scratch.replace(target)
+    sync_folder(path.parent)
+
+
+def snapshot(path: Path, target: Path) -> None:
+    """Write a consistent copy of a database that may be in use. Raises sqlite3.Error."""
+    # With `mode=rw`, a database that has just been deleted is not created again.
+    uri = f"{path.absolute().as_uri()}?mode=rw"
+    with (
+        contextlib.closing(sqlite3.connect(uri, uri=True, timeout=BUSY_SECONDS)) as source,
+        contextlib.closing(sqlite3.connect(target)) as copy,
+    ):
+        source.backup(copy)
+
+
+def _execute(database: sqlite3.Connection, script: str) -> None:
+    for statement in _statements(script):
+        database.execute(statement)
 
 
 def _statements(script: str) -> Iterator[str]:

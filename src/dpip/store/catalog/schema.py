@@ -9,7 +9,7 @@ from __future__ import annotations
 import secrets
 from typing import TYPE_CHECKING
 
-from dpip.base.system.databases import DatabaseFormat
+from dpip.base.system.databases import DatabaseFormat, Migration
 from dpip.home import CATALOG_FORMAT
 from dpip.store.sqlite import open_database
 
@@ -128,4 +128,6 @@ def _schema() -> str:
     return f"{_DDL} {_BY_SENDER} {_TOTALS} PRAGMA application_id={secrets.randbelow(2**31)};"
 
 
-FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, synchronous="NORMAL", upgrade=_UPGRADE)
+FORMAT = DatabaseFormat(
+    CATALOG_FORMAT, _schema, TABLES, synchronous="NORMAL", migrations={11: Migration(_UPGRADE)}
+)

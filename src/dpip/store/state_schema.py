@@ -1,0 +1,63 @@
+"""The tables of `state.db`, and the migrations from each of its formats to the next.
+
+A new database gets the tables of the oldest format and then the SQL of every migration. So a new
+home and an upgraded one cannot differ.
+
+To change a table, add a migration under the next number, and never edit one that was released. Then
+keep a home and a backup of the new format for the tests: see `tests/contract/make_home.py`.
+"""
+
+from __future__ import annotations
+
+import re
+
+from dpip.base.system.databases import DatabaseFormat, Migration
+
+_OLDEST_TABLES = """
+CREATE TABLE tokens (
+  id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
+  created TEXT NOT NULL, expires TEXT
+) WITHOUT ROWID;
+CREATE TABLE uploads (
+  filename TEXT PRIMARY KEY, project TEXT NOT NULL, version TEXT NOT NULL,
+  sha256 TEXT NOT NULL, size INTEGER NOT NULL, requires_python TEXT, metadata BLOB NOT NULL,
+  is_wheel INTEGER NOT NULL, uploaded TEXT NOT NULL, owner TEXT NOT NULL, yanked TEXT,
+  attestations TEXT, deleted INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
+CREATE INDEX uploads_by_project ON uploads (project, filename);
+CREATE TABLE routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
+CREATE TABLE rulings (
+  topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
+);
+CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE teams (
+  key TEXT PRIMARY KEY, is_joined INTEGER NOT NULL, serial INTEGER NOT NULL,
+  confirmed_at REAL NOT NULL, routes TEXT NOT NULL, rules BLOB NOT NULL
+);
+CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER NOT NULL);
+CREATE TABLE upload_log (
+  filename TEXT NOT NULL, at TEXT NOT NULL, action TEXT NOT NULL, user TEXT NOT NULL,
+  reason TEXT NOT NULL
+);
+CREATE INDEX upload_log_by_file ON upload_log (filename);
+"""
+
+_FORMAT_4 = """
+CREATE INDEX uploads_by_hash ON uploads (sha256);
+"""
+
+MIGRATIONS = {4: Migration(_FORMAT_4)}
+"""By the format that each leads to."""
+
+_SCHEMA = _OLDEST_TABLES + "".join(migration.sql for migration in MIGRATIONS.values())
+FORMAT = DatabaseFormat(
+    version=max(MIGRATIONS),
+    schema=lambda: _SCHEMA,
+    tables=tuple(re.findall(r"CREATE TABLE (\w+)", _SCHEMA)),
+    journal_mode="DELETE",
+    # With FULL, SQLite does not sync the deletion of its rollback journal, and a power cut undoes
+    # the last commit.
+    synchronous="EXTRA",
+    migrations=MIGRATIONS,
+    keeps_copy=True,
+)
