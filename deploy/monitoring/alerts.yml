@@ -59,6 +59,13 @@ groups:
           summary: "The routing table cannot be read, so no project is served."
           description: "`dpip status` says why. If state.db is damaged, restore a backup."
 
+      - alert: DpipDataLost
+        expr: dpip_lost_uploads > 0 or dpip_state_damaged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "An uploaded package or state.db is missing or damaged."
+          description: "`dpip status` says what is lost, and how to get it back. Keep your backups."
+
       - alert: DpipDiskFillingUp
         expr: dpip_disk_free_bytes / dpip_disk_size_bytes < 0.1
         for: 10m

@@ -77,10 +77,22 @@ class Home:
     state = _Entry("state.db")
     """What cannot be fetched again, see `dpip.store.state`."""
     state_mark = _Entry("state.created")
+    uploads = _Entry("uploads")
+    """The files of private packages, see `dpip.store.uploads`. Exists once there was one."""
+    whole_uploads = _Entry("uploads/whole")
+    partial_uploads = _Entry("uploads/arriving")
+    uploads_lock = _Entry("uploads.lock")
+    staging = _Entry("staging")
+    """Where a restored or recovered home is put together, before it takes its place."""
+    restore_lock = _Entry("restore.lock")
+    """Exists while a backup is being restored, and after a restore was killed."""
+    manifest = _Entry("manifest.json")
+    """Part of a backup. A home has it only if somebody has unpacked one with tar."""
 
     catalog = _Entry("cache.db")
     archives = _Entry("archives")
     whole_archives = _Entry("archives/whole")
+    bucket_lists = _Entry("archives/buckets")
     partial_downloads = _Entry("archives/arriving")
     blocks = _Entry("blocks")
     packs = _Entry("blocks/packs")
@@ -104,6 +116,8 @@ class Home:
     koi = _Entry("koi")
     """The identity of this node, and what it knows of the network."""
     koi_identity = _Entry("koi/identity.json")
+    node_key = _Entry("koi/identity.pem")
+    """Peers and the members of a team know the node by this key."""
     koi_database = _Entry("koi/koi.sqlite3")
     peer_database = _Entry("koi/ledger.sqlite3")
 
@@ -185,7 +199,11 @@ class Home:
         Raises HomeTooOld, so that nobody takes such a home for one without rules.
         """
         check_format(self.root)
-        return self.state_mark.exists() or self.state.exists() or self.is_guest
+        return self.needs_state() or self.state.exists() or self.is_guest
+
+    def needs_state(self) -> bool:
+        """Return whether a missing `state.db` is a loss, so that no empty one may replace it."""
+        return self.state_mark.exists() or self.whole_uploads.exists() or self.restore_lock.exists()
 
     def published_index(self, name: str) -> Path:
         """Return the database of the index that is published under an IPNS name."""

@@ -134,7 +134,7 @@ def test_a_backup_can_be_written_to_a_pipe(tmp_path: Path) -> None:
         target.write(pipe.stdout)
     assert b"Wrote /dev/stdout: 2 files" in pipe.stderr
     with tarfile.open(tmp_path / "piped.tar") as archive:
-        assert archive.getnames() == [".gitignore", "config.toml"]
+        assert archive.getnames() == [".gitignore", "config.toml", "manifest.json"]
 
 
 def test_backup_does_not_write_to_an_existing_temporary_file(tmp_path: Path) -> None:

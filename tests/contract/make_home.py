@@ -1,9 +1,8 @@
-"""Make the small home that `test_old_homes.py` opens.
+"""Make the small home and its backup that `test_upgrades.py` opens.
 
-Run `python -m tests.contract.make_home N` with the code of the release whose formats are to
-stay readable, and commit what it writes: `home-N.tar.gz`, a backup of a home that was used, and
-`home-N.json`, what must be found in it. Files of earlier formats are never made again. The keys
-and the token in them are for tests only.
+After adding a migration, run `python -m tests.contract.make_home`, and commit the folder `format-N`
+that it writes: a copy of a home that was used, its backup, and what must be found in both. Those of
+earlier formats are never made again. The keys and the token in them are for tests only.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from __future__ import annotations
 import gzip
 import json
 import re
-import sys
+import tarfile
 import tempfile
 import time
 import urllib.request
@@ -110,21 +109,41 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
     }
 
 
-def main(number: int) -> None:
-    """Write the files of one format."""
+def main() -> None:
+    """Write the files of the current format."""
+    from dpip.home import belongs_to_process
     from dpip.store.backup import backup
+    from dpip.store.content_store import maintain, opened
+    from dpip.store.state import State
 
     with tempfile.TemporaryDirectory() as folder, FixtureIndex() as index:
         for archive in (RECIPE, WHOLE):
             index.add(archive.filename.split("-")[0], archive)
         home = Path(folder) / "home"
         facts = fill(home, index)
-        backup(home, Path(folder) / "home.tar")
-        packed = gzip.compress((Path(folder) / "home.tar").read_bytes(), mtime=0)
-        (HERE / f"home-{number}.tar.gz").write_bytes(packed)
-        (HERE / f"home-{number}.json").write_text(json.dumps(facts, indent=2) + "\n")
+        # In format 3, deduplication left nothing but chunks of the first upload.
+        with opened(home) as archives:
+            maintain(archives, hot_size=0)
+            archives.store.clock = lambda: time.time() + 3600
+            maintain(archives, hot_size=0)
+        newer = wheel("acme-tool", "2.0")
+        with node(home, "--index-url", index.url) as running:
+            upload(running.url, facts["token"], newer)
+        facts["newer_private"] = newer.sha256
+
+        with closing(State(home)) as state:
+            into = HERE / f"format-{state.read('PRAGMA user_version')[0][0]}"
+        into.mkdir()
+        backup(home, Path(folder) / "backup.tar")
+        packed = gzip.compress((Path(folder) / "backup.tar").read_bytes(), mtime=0)
+        (into / "backup.tar.gz").write_bytes(packed)
+        (into / "facts.json").write_text(json.dumps(facts, indent=2) + "\n")
+        with tarfile.open(into / "home.tar.gz", "w:gz") as copy:
+            for path in sorted(home.iterdir()):
+                if path.name != "reserve" and not belongs_to_process(Path(path.name)):
+                    copy.add(path, path.name)
 
 
 if __name__ == "__main__":
     leave_the_network()
-    main(int(sys.argv[1]))
+    main()

@@ -38,7 +38,7 @@ def test_every_database_has_a_version(home: Path) -> None:
         until(lambda: fetch(running.url, "warm") == WHOLE.content)
     assert dpip("index", "publish", DPIP_HOME=str(home)).returncode == 0
     databases = [*home.glob("*.db"), *home.rglob("*.sqlite"), *home.rglob("*.sqlite3")]
-    assert len(databases) == 7
+    assert len(databases) == 8, "with the copy from before the migration"
     assert all(version(path) > 0 for path in databases)
 
 

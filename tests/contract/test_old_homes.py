@@ -1,6 +1,7 @@
-"""A home in the current format opens with all that it has; an older one is refused and left alone.
+"""The oldest home that can be migrated opens with all it has; an older one is left alone.
 
-`home-2.tar.gz` has the current format, `home-1.tar.gz` the layout from before `state.db`.
+`home-2.tar.gz` is a backup of the first, and `home-1.tar.gz` has the layout from before `state.db`.
+`test_upgrades.py` has the later formats.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ def check_state(home: Path, facts: dict[str, str]) -> None:
         assert databases.catalog.archive(facts["whole"])
 
 
-def test_a_home_in_the_current_format_opens(tmp_path: Path) -> None:
+def test_the_oldest_supported_home_opens(tmp_path: Path) -> None:
     restore(HERE / "home-2.tar.gz", home := tmp_path / "home")
     facts = json.loads((HERE / "home-2.json").read_text())
     with node(home, "--offline") as running:
@@ -86,6 +87,7 @@ NAME = "k51qzi5uqu5djh7btpkc5yskccxx96ncpb76tndc0kx86j3yyndbish58a94ag"
 REFUSED = [
     "install lamp", "run -- python -V", "resolve lamp", "prefetch .", "pack lamp -m lamp -o x.pyz",
     "setup", "doctor", "node run", "node start", "node restart", "node backup x.tar",
+    "node recover",
     "config set name laptop", "config unset page_max_age",
     "block lamp --why bad", "rules list", "rules allow lamp==1 --why fix", "rules explain lamp",
     "rules dismiss lamp", "team",

@@ -32,7 +32,7 @@ def lose(path: Path) -> None:
 
 
 def stored(home: Path, archive: Archive) -> Path:
-    return home / f"archives/whole/{archive.sha256[:2]}/{archive.sha256}/{archive.filename}"
+    return next(home.glob(f"*/whole/{archive.sha256[:2]}/{archive.sha256}/{archive.filename}"))
 
 
 def answer(running: AnyNode, archive: Archive) -> tuple[int, bytes]:
@@ -104,8 +104,9 @@ def test_damaged_package_is_rebuilt_from_its_blocks(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
     home = tmp_path / "home"
-    with node(home, "--offline") as running:
-        upload(running, DEMO)
+    with FixtureIndex() as index, node(home, "--index-url", index.url) as running:
+        index.add("demo", DEMO)
+        assert answer(running, DEMO) == (200, DEMO.content)
     with opened(home) as archives:
         assert maintain(archives, hot_size=2**30).taken == 1
     damage(stored(home, DEMO))

@@ -32,6 +32,7 @@ SERIES = {
         for bound, step in (("2.5", 1), ("5.0", 9), ("+Inf", 9))
     },
     "DpipBackgroundTaskFailing": {"dpip_background_task_up": "0x20"},
+    "DpipDataLost": {"dpip_lost_uploads": "1x20"},
     "DpipRoutesUnreadable": {'dpip_problem{part="routes"}': "1x20"},
     "DpipDiskFillingUp": {"dpip_disk_free_bytes": "5x20", "dpip_disk_size_bytes": "100x20"},
     "DpipDiskUnusable": {'dpip_problem{part="disk"}': "1x20"},

@@ -2,15 +2,13 @@ from __future__ import annotations
 
 import hashlib
 import os
-import sqlite3
 import tarfile
 import threading
-from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.features.private.test_packages import NOW, upload
 from tests.ipfs.stores import multihashes
+from tests.store.homes import ACME, add_uploads
 from tests.systems import needs_symlinks
 
 from dpip.base.errors import OutputNotWritable
@@ -26,27 +24,29 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
     home = tmp_path / "home"
     for name in ("keys/self.pem", "archives/whole/ab/c/f.whl", "config.toml"):
         (home / name).parent.mkdir(parents=True, exist_ok=True)
-        (home / name).write_bytes(name.encode())
+        (home / name).write_text(f"# {name}")
     for name in ("node.log", "node.json", "archives/arriving/x.part", "old.damaged-1.sqlite3"):
         (home / name).parent.mkdir(parents=True, exist_ok=True)
         (home / name).write_bytes(b"not this")
-    with Databases(home) as databases:
-        PrivatePackages(databases.state).add_file(upload(), NOW)
+    with Databases(add_uploads(home, ACME)):
         copied = backup(home, tmp_path / "backup.tar")
     again = tmp_path / "again"
-    assert restore(tmp_path / "backup.tar", again) == copied
+    assert restore(tmp_path / "backup.tar", again).manifest == copied
     found = sorted(
         path.relative_to(again).as_posix() for path in again.rglob("*") if path.is_file()
     )
-    assert found == [
+    assert [name for name in found if name not in {".gitignore", "machine.lock"}] == [
+        f"archives/readers/{ACME.sha256}",
         "archives/whole/ab/c/f.whl",
+        "cache.db",
         "config.toml",
         "keys/self.pem",
         "state.created",
         "state.db",
+        f"uploads/whole/{ACME.sha256[:2]}/{ACME.sha256}/{ACME.filename}",
     ]
     with Databases(again) as databases:
-        assert PrivatePackages(databases.state).projects() == ["tool"]
+        assert PrivatePackages(databases.state).projects() == ["acme"]
 
 
 def test_backup_is_consistent_during_writes(tmp_path: Path) -> None:
@@ -98,22 +98,10 @@ def test_restore_rejects_path_traversal(tmp_path: Path) -> None:
     with tarfile.open(tmp_path / "evil.tar", "w") as archive:
         (tmp_path / "payload").write_bytes(b"x")
         archive.add(tmp_path / "payload", "../../escaped")
-    with pytest.raises(BackupFailed):
+        archive.add(tmp_path / "payload", "config.toml")
+    with pytest.raises(BackupFailed, match="leads outside"):
         restore(tmp_path / "evil.tar", tmp_path / "deep" / "home")
     assert not (tmp_path / "escaped").exists()
-
-
-def test_failed_backup_keeps_the_previous_one(tmp_path: Path) -> None:
-    home = tmp_path / "home"
-    home.mkdir()
-    with closing(sqlite3.connect(home / "a.sqlite3")) as database:
-        database.execute("CREATE TABLE t (x)")
-    backup(home, tmp_path / "backup.tar")
-    good = (tmp_path / "backup.tar").read_bytes()
-    (home / "a.sqlite3").write_bytes(b"damaged" * 1000)
-    with pytest.raises(Exception, match=r"catalog|database"):
-        backup(home, tmp_path / "backup.tar")
-    assert (tmp_path / "backup.tar").read_bytes() == good
 
 
 def test_backup_is_readable_by_its_owner_only_and_outside_the_home(tmp_path: Path) -> None:
@@ -152,4 +140,4 @@ def test_what_links_in_a_home_lead_to_is_restored(tmp_path: Path) -> None:
         "archives/same.whl": "the only copy",
         "config.toml": "cooldown = '7 days'",
     }
-    assert restored == copied
+    assert restored.manifest == copied

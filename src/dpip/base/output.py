@@ -16,6 +16,7 @@ from dpip.base.system import files
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from types import TracebackType
     from typing import BinaryIO
 
@@ -92,9 +93,22 @@ class OutputFile:
 
     `private` removes all permissions of other users; `executable` allows everybody to run the file
     who can read it. Raises OSError, but DiskFull for a lack of space, also in the block.
+
+    `verify` gets the path of the complete new file, and raises if that must not be kept. An old
+    file is not touched before, and its other hard links keep the old content. A pipe or a device
+    is not verified.
     """
 
-    def __init__(self, path: "Path", *, private: bool = False, executable: bool = False) -> None:
+    def __init__(
+        self,
+        path: "Path",
+        *,
+        private: bool = False,
+        executable: bool = False,
+        verify: "Callable[[str], None] | None" = None,
+    ) -> None:
+        self._verify = verify
+        self._can_rename = True
         self._path = os.fspath(path)
         self._private = private
         self._executable = executable
@@ -109,11 +123,23 @@ class OutputFile:
         if descriptor is not None:
             # Opening a redirected file by name would overwrite it from the beginning.
             self._file = os.fdopen(os.dup(descriptor), "wb")
-        elif not self._is_regular or not self._replace(before):
+        elif not self._is_regular:
             self._file = _existing(self._place)
-            if self._is_regular:
-                self._adjust_mode()
+        elif not self._replace(before):
+            self._open_in_place()
         return self._file
+
+    def _open_in_place(self) -> None:
+        """Open an old file that cannot be replaced, or one that will be copied into it."""
+        if self._verify is None:
+            self._file = _existing(self._place)
+            self._adjust_mode()
+        else:
+            import tempfile
+
+            descriptor, self._temporary = tempfile.mkstemp(prefix="dpip-")
+            self._file = os.fdopen(descriptor, "wb")
+            self._can_rename = False
 
     def __exit__(
         self,
@@ -134,7 +160,7 @@ class OutputFile:
 
     def _replace(self, before: "os.stat_result | None") -> bool:
         """Open a new file beside the old one; False if the old one has to be written itself."""
-        if before is not None and before.st_nlink > 1:
+        if before is not None and before.st_nlink > 1 and self._verify is None:
             return False
         # An old file's mode is copied later. Windows has none to copy.
         mode = self._mode(0o666) if before is None or os.name == "nt" else 0o600
@@ -158,21 +184,28 @@ class OutputFile:
         self._file.close()
         if not self._temporary:
             return
-        try:
-            files.replace(self._temporary, self._place)
-        except OSError as error:
-            if error.errno != errno.EBUSY:
-                raise
-            # A single file that is mounted into a container cannot be replaced.
+        if self._verify is not None:
+            self._verify(self._temporary)
+        if not (self._can_rename and self._rename()):
+            self._adjust_mode()
             with open(self._temporary, "rb") as source, _existing(self._place) as target:
                 while piece := source.read(1 << 20):
                     target.write(piece)
                 _complete(target)
-            self._adjust_mode()
         try:
             files.sync_folder(os.path.dirname(self._place))
         except OSError:
             pass
+
+    def _rename(self) -> bool:
+        try:
+            files.replace(self._temporary, self._place)
+        except OSError as error:
+            # A single file that is mounted into a container cannot be replaced.
+            if error.errno == errno.EBUSY:
+                return False
+            raise
+        return True
 
     def _discard(self) -> None:
         """Close the file, and delete a temporary one."""

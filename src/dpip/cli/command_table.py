@@ -43,6 +43,10 @@ COMMANDS: dict[str, tuple[str, str]] = {
         "Start, stop or back up the node; show its log or its web page",
     ),
     "node open": ("features.web.commands", "Open the node's web page in a browser"),
+    "node recover": (
+        "features.private.commands.recover",
+        "Replace a lost or damaged state.db with what is left of it",
+    ),
     "node service": ("cli.commands.node.service", "Start the node at login"),
     "config": ("cli.commands.config", "Show and change settings"),
     "peers": ("features.peers.commands", "List, add and remove peers"),
@@ -99,7 +103,7 @@ WITHOUT_HOME: frozenset[str] = frozenset({"run", "resolve", "pack", "completion"
 NEED_KEEPER: frozenset[str] = frozenset(
     {"index", "ipfs", "mirror", "snapshot", "invite", "peers remove"}
     | {"private import", "private extend", "private give-back"}
-    | {"store pin", "store unpin", "store pins", "node backup", "node restore"}
+    | {"store pin", "store unpin", "store pins", "node backup", "node restore", "node recover"}
 )
 """Commands that a guest of a shared home refuses: it has no lasting place for what they keep."""
 

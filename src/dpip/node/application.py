@@ -122,6 +122,7 @@ class NodeApplication:
             "withheld": refusals.withheld,
             "last_withheld": refusals.last_withheld,
             "store": partial(asyncio.to_thread, core.maintenance.use),
+            "losses": core.losses.check,
             **extensions.questions,
         }
         changes: Operations = {

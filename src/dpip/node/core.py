@@ -18,6 +18,7 @@ from dpip.node.access.private_packages import PackageAccess
 from dpip.node.admin.operations import StateChanges
 from dpip.node.default_indexes import DefaultIndexes
 from dpip.node.index import Index
+from dpip.node.losses import LossWatch
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.node.pages import Pages
 from dpip.node.readiness import Readiness
@@ -92,5 +93,6 @@ class NodeCore:
             self.downloader.after_storing(follow_up)
 
         # Upkeep
+        self.losses = LossWatch(stored, self.stop)
         self.readiness = Readiness(settings, index, self.supervisor)
         self.maintenance = StoreMaintenance(settings, catalog)

@@ -63,6 +63,8 @@ class PackageHandlers:
         )
 
         async def answer(request: Request, file: RequestedFile) -> Response:
+            if self.core.index.private_files.is_private(file.key):
+                await self.core.losses.require_intact(file.key)
             # `Cache-Control: only-if-cached` gets a stored file, or 504 (RFC 9111, 5.2.1.7).
             if file.only_stored and not await asyncio.to_thread(self._is_stored, file):
                 return Response(None, 504)

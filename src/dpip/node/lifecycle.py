@@ -12,6 +12,7 @@ from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
 from dpip.node.core import TRAFFIC_MARK
 from dpip.node.http import server
+from dpip.node.losses import HOME_CHECK_INTERVAL
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
 from dpip.node.readiness import CHECK_INTERVAL
@@ -85,6 +86,7 @@ class Node:
             every=MAINTENANCE_INTERVAL,
             longest_pause=60.0,
         )
+        start("check of the home", self.core.losses.run_round, every=HOME_CHECK_INTERVAL)
         start("usage records", self._save_uses, every=SAVE_INTERVAL)
         start("traffic statistics", self._save_traffic, every=SAVE_INTERVAL)
         start("self-check", self._check_self, every=CHECK_INTERVAL)

@@ -56,6 +56,14 @@ class FileNotListed(FileNotFound):
     """The project has no such file on the stored page."""
 
 
+class UploadLost(DpipError):
+    """An uploaded file is missing or damaged, and the node has no other copy (HTTP 404)."""
+
+    slug = "upload-lost"
+    # Tools would retry a 5xx, and then hide its reason.
+    http_status = 404
+
+
 class FileUnreadable(DpipError):
     """A stored file cannot be sent at the moment, for example because too many files are open."""
 

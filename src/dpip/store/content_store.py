@@ -13,7 +13,7 @@ second:
 4. Cold: the complete file is deleted, and `rebuild_archive` makes it again when it is requested.
 
 In any state, the size limit of the home may delete the archive altogether, unless `Limit` spares
-it.
+it. Uploads are not part of this cache, and stay complete files: see `uploads.py`.
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import prefetched_hashes
 from dpip.store.shared_packages import GuestArchives
 from dpip.store.sqlite import DatabaseTooNew
+from dpip.store.uploads import UploadStore
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -150,23 +151,42 @@ def with_file_errors() -> Iterator[None]:
 
 
 def open_archives(home: Path) -> ArchiveStore:
-    """Open the whole archives of a home: the one place that says where they are kept.
+    """Open the whole archives of a home. Uploads can be read through this, but not deleted.
+
+    Raises DiskFull, HomeNotWritable and UsageError.
+    """
+    return open_uploads(home).with_cache()
+
+
+def open_uploads(home: Path) -> UploadStore:
+    """Open the uploads of a home and its cache: the one place that says where they are kept.
 
     Raises DiskFull, HomeNotWritable and UsageError.
     """
     paths, loaded = Home(home), settings.load({"home": home})
     with disk_errors(home):
-        if not loaded.archive_url:
-            return GuestArchives(paths) if paths.is_guest else LocalArchives(paths.archives)
-        try:
-            return open_bucket(paths.archives, loaded.archive_url, loaded.timeouts.object_store)
-        except ImportError as error:
-            raise UsageError(
-                f"the setting archive_url needs a package that is not installed: {error.name}",
-                hint="install dpip with the extra object-store, or run `pip install obstore`",
-            ) from None
-        except InvalidArgument as error:
-            raise UsageError(f"setting archive_url: {error}") from None
+        paths.archives.mkdir(parents=True, exist_ok=True)
+    if not loaded.archive_url:
+        return open_local_uploads(paths)
+    location, question_mark, options = loaded.archive_url.partition("?")
+    uploads_url = f"{location.rstrip('/')}/uploads{question_mark}{options}"
+    try:
+        cache = open_bucket(paths.archives, loaded.archive_url, loaded.timeouts.object_store)
+        uploads = open_bucket(paths.uploads, uploads_url, loaded.timeouts.object_store)
+    except ImportError as error:
+        raise UsageError(
+            f"the setting archive_url needs a package that is not installed: {error.name}",
+            hint="install dpip with the extra object-store, or run `pip install obstore`",
+        ) from None
+    except InvalidArgument as error:
+        raise UsageError(f"setting archive_url: {error}") from None
+    return UploadStore(paths, uploads, cache)
+
+
+def open_local_uploads(home: Home) -> UploadStore:
+    """Like `open_uploads`, but only with what is on the disk, whatever the settings say."""
+    cache = GuestArchives(home) if home.is_guest else LocalArchives(home.archives)
+    return UploadStore(home, LocalArchives(home.uploads), cache)
 
 
 @contextmanager
@@ -270,6 +290,8 @@ class Limit:
     def spared(self) -> set[str]:
         """Return the archives that stay besides pinned ones: uploads, prefetched, a mirror's."""
         home, catalog = self.databases.home, self.databases.catalog
+        # Nothing here could delete the file of an upload. Sparing it keeps its CID and its record,
+        # and the uploads of an older home until its first check has taken them out of the cache.
         found = self.databases.state.listed_upload_hashes() | prefetched_hashes(catalog)
         if home.mirror_config.is_file():
             # A mirror must stay complete. What the owner's tools have got from other indexes is
@@ -280,8 +302,9 @@ class Limit:
         return found
 
     def forget(self, sha256: str) -> None:
-        """Take an archive out of the catalog."""
-        self.databases.catalog.drop_archive(sha256).result()
+        """Take an archive out of the catalog, unless it has just been uploaded too."""
+        if not self.databases.state.listed_uploads(sha256):
+            self.databases.catalog.drop_archive(sha256).result()
 
     def forget_lost(self, archives: Archives) -> None:
         """Forget the archives that were deleted by hand, so that they do not count.

@@ -1,7 +1,7 @@
-"""Scan a home for damage: the catalog, the blocks, and the archives of all indexes.
+"""Scan the cache of a home for damage: the catalog, the blocks, and the archives of all indexes.
 
 Repair restores what the home has another copy of, and removes a lost archive if an index can send
-it again. A lost upload has no other source, so it is reported until it is restored or deleted.
+it again. Whether an upload is lost is decided by `home_check.py`, which runs first.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dpip.ipfs.disk import LOST, FileFinding, check_archive, check_blocks
 from dpip.ipfs.errors import Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Container, Iterable
 
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archive, Archives
@@ -50,7 +50,7 @@ class Scan:
     """Checks a home, and adds to a `report`. With `quick`, no archive is hashed.
 
     `on_checked` gets the name of each archive, and `on_discard` the SHA-256 of each lost one that a
-    repair has removed.
+    repair has removed. The archives whose SHA-256 is `skipped` have been reported already.
     """
 
     def __init__(
@@ -61,11 +61,12 @@ class Scan:
         *,
         quick: bool,
         repair: bool,
+        skipped: Container[str],
         on_checked: Callable[[str], object],
         on_discard: Callable[[str], object],
     ) -> None:
         self._catalog = databases.catalog
-        self._uploads = frozenset(databases.state.listed_upload_hashes())
+        self._skipped = skipped
         self._contents = contents
         self._report = report
         self._deep = not quick
@@ -112,6 +113,8 @@ class Scan:
         self, archive: ArchiveRecord | Archive | StoredArchive, *, is_recorded: bool = True
     ) -> None:
         deep, sha256 = self._deep, archive.sha256
+        if sha256 in self._skipped:
+            return
         try:
             found = check_archive(
                 self._contents,
@@ -127,7 +130,7 @@ class Scan:
         if found is not None and found.kind == LOST:
             if not (self._catalog.archive(sha256) or self._contents.find(sha256)):
                 return  # The node has removed it meanwhile.
-            if self._repair and is_recorded and sha256 not in self._uploads:
+            if self._repair and is_recorded:
                 self._contents.remove(sha256)
                 self._catalog.drop_archive(sha256).result()
                 self._on_discard(sha256)

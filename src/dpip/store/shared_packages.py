@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.base.system.databases import copied, version_of
 from dpip.base.system.files import write_atomically
 from dpip.ipfs.archive import LocalArchives
+from dpip.store.uploads import CacheAndUploads
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -29,7 +30,10 @@ class GuestArchives(LocalArchives):
 
     def __init__(self, home: Home) -> None:
         super().__init__(home.archives)
-        self._of_keeper = LocalArchives(home.shared.archives)
+        keeper = home.shared
+        self._of_keeper = CacheAndUploads(
+            LocalArchives(keeper.archives), LocalArchives(keeper.uploads)
+        )
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
         """Return an archive of this machine, else one of the keeper."""

@@ -16,14 +16,17 @@ import contextlib
 import os
 import sqlite3
 import time
-from typing import TYPE_CHECKING, Any
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from dpip.base import output
 from dpip.base.cache_directory import state
-from dpip.base.system.databases import columns, copied, version_of
+from dpip.base.system.databases import columns, copied, create_or_migrate, version_of
 from dpip.base.system.locks import writing
 from dpip.home import Home, disk_errors
 from dpip.store.disk_reserve import with_room
+from dpip.store.sqlite import format_errors
+from dpip.store.state_schema import FORMAT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -157,12 +160,20 @@ def _apply(
 def _keepers_database(home: Home) -> Iterator[sqlite3.Connection | None]:
     """Yield a copy of the keeper's `state.db`; None if it has not made one yet."""
     shared = home.shared
+
+    def lost() -> NoReturn:
+        raise sqlite3.DatabaseError(f"{shared.state} is lost")
+
     if not shared.has_state():
         yield None
     elif not shared.state.exists():
-        raise sqlite3.DatabaseError(f"{shared.state} is lost")
+        lost()
     else:
         with copied(shared.state, home.root) as source:
+            # The keeper may have another release of dpip. Only this copy is migrated.
+            format_ = replace(FORMAT, schema=lost, keeps_copy=False)
+            with format_errors():
+                create_or_migrate(source, shared.state, format_)
             yield source
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import sqlite3
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
@@ -14,6 +15,7 @@ from dpip.base.system import databases
 from dpip.home import from_os, prepare
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
 log = logging.getLogger(__name__)
@@ -53,13 +55,10 @@ def open_database(
     """
     try:
         prepare(path.parent)
-        if not repair:
-            return databases.connect(path, format_), None
-        connection, aside = databases.connect_or_replace(path, format_)
-    except databases.FormatTooNew as error:
-        raise DatabaseTooNew(str(error)) from None
-    except databases.FormatTooOld as error:
-        raise HomeTooOld(str(error)) from None
+        with format_errors():
+            if not repair:
+                return databases.connect(path, format_), None
+            connection, aside = databases.connect_or_replace(path, format_)
     except sqlite3.Error as error:
         raise from_sqlite(error, path) from None
     except OSError as error:
@@ -67,6 +66,17 @@ def open_database(
     if aside is not None:
         log.warning("%s was damaged; it is now %s", path, aside, extra=DAMAGED)
     return connection, aside
+
+
+@contextmanager
+def format_errors() -> Iterator[None]:
+    """Raise DatabaseTooNew or HomeTooOld for a database that this release cannot read."""
+    try:
+        yield
+    except databases.FormatTooNew as error:
+        raise DatabaseTooNew(str(error)) from None
+    except databases.FormatTooOld as error:
+        raise HomeTooOld(str(error)) from None
 
 
 def handle_sqlite_error(error: sqlite3.Error, path: Path) -> DpipError:

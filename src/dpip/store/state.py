@@ -3,7 +3,7 @@
 That is uploads, tokens, routes, blocks and exceptions, the team's rules, and removed peers. Only
 this database says which names are private, so an empty one never takes its place by itself: a mark
 beside it says that the home has one, and without a readable one nothing runs until the owner
-restores a backup.
+restores a backup or runs `dpip node recover`.
 
 Its tables are all made in `state_schema.py`, and a missing one counts as damage.
 Features have the queries on theirs. The core reads only what says which names and files are private
@@ -19,10 +19,12 @@ import contextlib
 import json
 import sqlite3
 import threading
-from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeVar
+import time
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from dpip.base.errors import DpipError
+from dpip.base.system.databases import check_integrity
 from dpip.home import Home, disk_errors, prepare, protect
 from dpip.simple.routing import PRIVATE, add_team_routes, project_of
 from dpip.store import disk_reserve, shared_state
@@ -34,6 +36,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 T = TypeVar("T")
+LISTED_UPLOADS = "SELECT filename, sha256, size, project FROM uploads WHERE deleted=0"
+"""The query for each `UploadRecord`."""
 _MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
 
 
@@ -42,7 +46,40 @@ class StateLost(DpipError):
 
     slug = "state-lost"
     exit_code = 3
-    default_hint = "move the home away, and restore a backup with `dpip node restore FILE`"
+    default_hint = (
+        "move the home away, and restore a backup with `dpip node restore FILE`; without a backup,"
+        " keep what is left with `dpip node recover`"
+    )
+
+
+class TokenName(NamedTuple):
+    """What identifies a token to people."""
+
+    id: str
+    name: str
+
+
+class UploadRecord(NamedTuple):
+    """An uploaded file that is not deleted. `size` is in bytes."""
+
+    filename: str
+    sha256: str
+    size: int
+    page: str
+    """The name of its project, or `uploads_of` that name."""
+
+
+@dataclass(frozen=True, slots=True)
+class LostUpload:
+    """An upload whose bytes cannot be had. `problem` says why, for people."""
+
+    filename: str
+    sha256: str
+    problem: str
+
+    def __str__(self) -> str:
+        """Return the loss as one line."""
+        return f"{self.filename}: {self.problem}"
 
 
 class State:
@@ -63,7 +100,12 @@ class State:
                 paths.state_mark.unlink(missing_ok=True)
                 paths.state_version.unlink(missing_ok=True)
         # The mark is written after the database and read before it, so a new home is never refused.
-        had_one = paths.state_mark.exists()
+        had_one = paths.needs_state()
+        if paths.restore_lock.exists():
+            raise StateLost(
+                f"the restore of a backup into {home} has not finished",
+                hint="wait for it, or run `dpip node restore FILE` again",
+            )
 
         def schema() -> str:
             if had_one:
@@ -93,6 +135,17 @@ class State:
 
         # Until this has succeeded, no command runs and no package is served.
         self.even_if_full(apply)
+
+    def check(self) -> None:
+        """Read the whole file, and raise StateLost if any of it is damaged."""
+        if not self._path.exists():
+            raise StateLost(f"{self._path} is missing; it lists the private names")
+        with _damage_as_loss():
+            try:
+                # Not by the open connection, which would answer from the pages in its memory.
+                check_integrity(self._path, FORMAT.tables)
+            except sqlite3.Error as error:
+                raise from_sqlite(error, self._path) from None
 
     def passing_on(self) -> contextlib.AbstractContextManager[None]:
         """Return the context in which a command on a guest makes a change for all machines."""
@@ -183,6 +236,41 @@ class State:
     def listed_upload_hashes(self) -> set[str]:
         """Return the SHA-256 of all private files that are not deleted."""
         return {sha256 for (sha256,) in self.read("SELECT sha256 FROM uploads WHERE NOT deleted")}
+
+    def listed_uploads(self, sha256: str | None = None) -> list[UploadRecord]:
+        """Return the uploads that are not deleted: all, or those with a hash."""
+        if sha256 is None:
+            rows = self.read(f"{LISTED_UPLOADS} ORDER BY filename")
+        else:
+            rows = self.read(f"{LISTED_UPLOADS} AND sha256=?", sha256)
+        return [UploadRecord(*row) for row in rows]
+
+    def lost_uploads(self) -> list[LostUpload]:
+        """Return the listed uploads that the last check has found to be lost."""
+        rows = self.read(
+            "SELECT filename, uploads.sha256, problem FROM lost_uploads CROSS JOIN uploads"
+            " WHERE uploads.sha256=lost_uploads.sha256 AND deleted=0 ORDER BY filename"
+        )
+        return [LostUpload(*row) for row in rows]
+
+    def record_loss(self, sha256: str, problem: str) -> None:
+        """Record that the bytes of an upload are lost."""
+        self.write(
+            "INSERT INTO lost_uploads (sha256, problem) VALUES (?,?)"
+            " ON CONFLICT (sha256) DO UPDATE SET problem=excluded.problem",
+            sha256,
+            problem,
+        )
+
+    def forget_loss(self, sha256: str) -> None:
+        """Record that the bytes of an upload are intact."""
+        self.write("DELETE FROM lost_uploads WHERE sha256=?", sha256)
+
+    def valid_tokens(self) -> list[TokenName]:
+        """Return the tokens and invitations that have not expired, sorted by name."""
+        now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        query = "SELECT id, name FROM tokens WHERE expires IS NULL OR expires>? ORDER BY name, id"
+        return [TokenName(*row) for row in self.read(query, now)]
 
     def has_invitations(self) -> bool:
         """Return whether there is a token that can only read, as that of an invitation."""

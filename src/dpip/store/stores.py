@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import without_credentials
 from dpip.ipfs.disk import INDEX, ArchiveBlockstore, Archives
 from dpip.store import disk_reserve
-from dpip.store.content_store import open_archives, open_blocks
+from dpip.store.content_store import open_blocks, open_uploads
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.rebuild import rebuild_catalog
@@ -38,9 +38,12 @@ class Stores(Databases):
     def __init__(self, home: Path) -> None:
         was_full = disk_reserve.release(home)
         super().__init__(home)
+        # Opening reads only a few pages. Damage elsewhere could hide a private name or a block.
+        self.state.check()
         if self.home.is_guest:
             copy_pages(self.home)
-        archives = open_archives(home)
+        self.uploads = open_uploads(home)
+        archives = self.uploads.with_cache()
         self.blocks, remade = open_blocks(home, max_size=REINDEXED_AT_START)
         self.callback(self.blocks.close)
         self.contents = Archives(self.blocks, archives)

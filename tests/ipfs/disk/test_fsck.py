@@ -95,7 +95,7 @@ def test_lost_archive_is_reported(add: Adder, archives: Archives) -> None:
 def test_stray_files_are_deleted(disk: DiskBlockstore, archives: Archives, clock: Clock) -> None:
     folder = disk.folder / "whole" / "ab" / "no-sha256"
     folder.mkdir(parents=True)
-    for path in (folder / "x.whl", disk.folder / "arriving" / "making-x", disk.packs.path(77)):
+    for path in (folder / "x.whl", archives.files.scratch / "making-x", disk.packs.path(77)):
         path.write_bytes(b"left behind")
         os.utime(path, (clock.now - 7200, clock.now - 7200))
     assert sorted(kinds(archives, repair=True)) == [

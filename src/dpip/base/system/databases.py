@@ -16,12 +16,12 @@ import tempfile
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from .files import FULL_SYNC, rename_new, sync, sync_folder
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
 BUSY_SECONDS = 60.0
 MIN_FREE_BYTES = 2**17
@@ -87,10 +87,7 @@ def connect(path: Path, format_: DatabaseFormat) -> sqlite3.Connection:
         database.execute(FULL_SYNC)
         if _version(database) != format_.version:
             create_or_migrate(database, path, format_)
-        for table in format_.tables:
-            if not columns(database, table):
-                raise _incomplete(table)
-            database.execute(f"SELECT 1 FROM {table} LIMIT 1").fetchone()
+        _require_tables(database, format_.tables)
     except BaseException:
         database.close()
         raise
@@ -113,11 +110,7 @@ def connect_or_replace(
                 raise
     renamed = rename_damaged(path)
     database = connect(path, format_)
-    with contextlib.closing(sqlite3.connect(renamed)) as source:
-        for table in format_.tables:
-            # Each table ends at its first unreadable page.
-            with contextlib.suppress(sqlite3.DatabaseError):
-                _copy(table, source, database)
+    salvage(renamed, database, format_.tables)
     mark.unlink(missing_ok=True)
     return database, renamed
 
@@ -161,8 +154,8 @@ def columns(database: sqlite3.Connection, table: str) -> list[str]:
     return [row[1] for row in database.execute(f"PRAGMA table_info({table})")]
 
 
-def _incomplete(table: str) -> sqlite3.DatabaseError:
-    error = sqlite3.DatabaseError(f"table {table} is missing")
+def _corrupt(message: str) -> sqlite3.DatabaseError:
+    error = sqlite3.DatabaseError(message)
     error.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
     return error
 
@@ -248,13 +241,30 @@ def _keep_copy(path: Path, target: Path) -> None:
 
 def snapshot(path: Path, target: Path) -> None:
     """Write a consistent copy of a database that may be in use. Raises sqlite3.Error."""
+    with _existing(path) as source, contextlib.closing(sqlite3.connect(target)) as copy:
+        source.backup(copy)
+
+
+def check_integrity(path: Path, tables: Iterable[str] = ()) -> None:
+    """Read all of a database. Raises sqlite3.Error if it is damaged, or lacks one of `tables`."""
+    with _existing(path) as database:
+        (verdict,) = database.execute("PRAGMA integrity_check(1)").fetchone()
+        if verdict != "ok":
+            raise _corrupt(verdict.splitlines()[-1])
+        _require_tables(database, tables)
+
+
+def _require_tables(database: sqlite3.Connection, tables: Iterable[str]) -> None:
+    for table in tables:
+        if not columns(database, table):
+            raise _corrupt(f"table {table} is missing")
+        database.execute(f"SELECT 1 FROM {table} LIMIT 1").fetchone()
+
+
+def _existing(path: Path) -> contextlib.closing[sqlite3.Connection]:
     # With `mode=rw`, a database that has just been deleted is not created again.
     uri = f"{path.absolute().as_uri()}?mode=rw"
-    with (
-        contextlib.closing(sqlite3.connect(uri, uri=True, timeout=BUSY_SECONDS)) as source,
-        contextlib.closing(sqlite3.connect(target)) as copy,
-    ):
-        source.backup(copy)
+    return contextlib.closing(sqlite3.connect(uri, uri=True, timeout=BUSY_SECONDS))
 
 
 def _execute(database: sqlite3.Connection, script: str) -> None:
@@ -272,17 +282,36 @@ def _statements(script: str) -> Iterator[str]:
             statement = ""
 
 
-def _copy(table: str, source: sqlite3.Connection, into: sqlite3.Connection) -> None:
-    names = ",".join(columns(into, table))
-    marks = ",".join("?" * len(names.split(",")))
-    insert = f"INSERT OR IGNORE INTO {table} ({names}) VALUES ({marks})"
-    into.execute("BEGIN")
+def salvage(damaged: Path, into: sqlite3.Connection, tables: Iterable[str]) -> None:
+    """Copy the readable rows of some tables from a damaged database, which may be an older one.
+
+    Raises sqlite3.Error only if `into` cannot be written.
+    """
+    with contextlib.closing(sqlite3.connect(damaged)) as source:
+        for table in tables:
+            try:
+                names = [name for name in columns(source, table) if name in columns(into, table)]
+            except sqlite3.DatabaseError:
+                return  # The list of tables itself is damaged.
+            marks = ",".join("?" * len(names))
+            insert = f"INSERT OR IGNORE INTO {table} ({','.join(names)}) VALUES ({marks})"
+            with into:
+                into.execute("BEGIN")
+                for row in _readable_rows(source, table, names):
+                    with contextlib.suppress(sqlite3.IntegrityError):
+                        into.execute(insert, row)
+
+
+def _readable_rows(source: sqlite3.Connection, table: str, names: list[str]) -> Iterator[Any]:
+    """Yield the rows of a table before its first unreadable page, and those after its last."""
+    query = f"SELECT {','.join(names)} FROM {table}"
     try:
-        for row in source.execute(f"SELECT {names} FROM {table}"):
-            with contextlib.suppress(sqlite3.IntegrityError):
-                into.execute(insert, row)
-    finally:
-        into.execute("COMMIT")
+        yield from source.execute(query)
+    except sqlite3.DatabaseError:
+        with contextlib.suppress(sqlite3.DatabaseError):
+            key = "SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk"
+            order = [name for (name,) in source.execute(key, (table,))] or ["rowid"]
+            yield from source.execute(f"{query} ORDER BY {' DESC, '.join(order)} DESC")
 
 
 def version_of(path: Path) -> str:

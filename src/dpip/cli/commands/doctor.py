@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import os
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip import settings
-from dpip.base.errors import NotRunning
+from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.pip_config import environment_python
 from dpip.base.system.places import PYTHON
 from dpip.cli import command_table
+from dpip.cli.additions import DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.setup import SetupRecord, port_problem
 from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
 from dpip.client import control, service
 from dpip.client.ipc.process import read_record
+from dpip.client.losses import as_problems, find_losses
 from dpip.client.setup import plain_tools, project_environment
 from dpip.home import check_format
 
@@ -39,6 +42,7 @@ def run(args: argparse.Namespace) -> int:
     python = environment.joinpath(*PYTHON) if environment else environment_python()
     of_home = [examine(config) for examine in command_table.doctor_of_home()]
     node_url, problem = _node(config.home)
+    of_home.insert(0, _losses(config.home, asks_node=bool(node_url and not problem)))
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
     tools = list(plain_tools(Path.cwd(), os.environ, used))
@@ -80,6 +84,19 @@ def run(args: argparse.Namespace) -> int:
     # Files of a repository could otherwise rewrite the terminal.
     print_result(report, *map(printable_lines, lines), as_json=args.json, is_prose=True)
     return int(failed)
+
+
+def _losses(home: Path, *, asks_node: bool) -> DoctorReport:
+    """Fail if `state.db` is damaged, or an upload is lost."""
+    try:
+        losses = find_losses(home, control.admin(home) if asks_node else None)
+    except DpipError as error:
+        return DoctorReport({}, [f"warning: the home was not checked: {error.message}"])
+    lines = []
+    for problem in as_problems(losses):
+        lines += [f"problem: {problem['message']}", f"    hint: {problem['hint']}"]
+    facts = {"state_problem": losses.state, "lost_uploads": list(map(asdict, losses.uploads))}
+    return DoctorReport(facts, lines, failed=bool(lines))
 
 
 def _node(home: Path) -> tuple[str | None, str]:

@@ -6,6 +6,7 @@ Features add facts and lines of their own, see `cli/command_table.py`.
 from __future__ import annotations
 
 import contextlib
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
@@ -16,6 +17,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
 from dpip.client.ipc.process import read_record
+from dpip.client.losses import as_problems, find_losses
 from dpip.home import Home
 
 if TYPE_CHECKING:
@@ -45,6 +47,12 @@ def run(args: argparse.Namespace) -> int:
         message, _, hint = warning.rpartition(": ")
         problem = {"part": "node", "message": message, "hint": hint}
         facts |= {"status": "outdated", "problems": [problem, *facts.get("problems", ())]}
+    # An outdated node may not know this question.
+    with contextlib.suppress(DpipError):
+        losses = find_losses(home, control.admin(home))
+        facts["lost_uploads"] = [asdict(loss) for loss in losses.uploads]
+        if problems := as_problems(losses):
+            facts |= {"status": "damaged", "problems": [*problems, *facts.get("problems", ())]}
     with contextlib.suppress(DpipError):
         for ask in command_table.status_questions():
             facts |= ask(control.admin(home))

@@ -10,11 +10,14 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.features.private.packages import NoSuchToken, PrivatePackages, format_time
+from dpip.features.private.uploads import storing
 from dpip.simple.archive_metadata import describe
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, normalize_route, uploads_of
 from dpip.simple.upload import Upload
+from dpip.store.content_store import open_uploads
+from dpip.store.owner_files import ReaderFiles
 
 if TYPE_CHECKING:
     from dpip.store.databases import Databases
@@ -43,14 +46,18 @@ def remove_token(databases: Databases, name_or_id: str) -> None:
 
 
 def add_upload(databases: Databases, path: str, project: str, filename: str, sha256: str) -> str:
-    """List a file of a snapshot as private; return its page. Raises FileExists.
+    """Store and list a verified file of a snapshot as private; return its page.
 
-    The caller stores the archive afterwards.
+    Raises FileExists, DiskFull and HomeNotWritable.
     """
     source = Path(path)
     made = describe(source, filename, project)
     upload = Upload(made, source, source.stat().st_size, sha256, owner="snapshot")
-    PrivatePackages(databases.state).add_file(upload, format_time(datetime.now(UTC)))
+    marks = ReaderFiles(databases.home.root)
+    marks.add(sha256)
+    marks.sync()
+    with storing(databases, open_uploads(databases.home.root), [upload]):
+        PrivatePackages(databases.state).add_file(upload, format_time(datetime.now(UTC)))
     return uploads_of(project) if databases.routes().extends(project) else project
 
 
@@ -61,7 +68,9 @@ def yank_upload(databases: Databases, filename: str, reason: str | None, user: s
 
 def delete_upload(databases: Databases, filename: str, user: str) -> str:
     """Delete an uploaded file; return its project. Raises NoSuchFile."""
-    return PrivatePackages(databases.state).delete(filename, user)
+    project = PrivatePackages(databases.state).delete(filename, user)
+    open_uploads(databases.home.root).release_deleted(databases.state)
+    return project
 
 
 def extend_project(databases: Databases, project: str, user: str) -> str:
@@ -84,6 +93,7 @@ def give_back_project(databases: Databases, project: str, user: str, delete: boo
     if routes.source_of(name) == DEFAULT_SOURCE and not routes.extends(name):
         raise UsageError(f"{name} already comes from upstream alone", hint="check the name")
     PrivatePackages(databases.state).give_back(name, user, delete=delete)
+    open_uploads(databases.home.root).release_deleted(databases.state)
     return uploads_of(name)
 
 

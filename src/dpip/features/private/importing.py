@@ -153,6 +153,7 @@ class PackageImporter:
             }
         ours = PrivatePackages(self._databases.state).released(result.name)
         spellings = {release_key(name): ours[name] for name in ours.keys() - listed.keys()}
+        lost = {loss.filename for loss in self._databases.state.lost_uploads()}
         new = []
         for name, file in listed.items():
             sha256 = ours.get(name) or spellings.get(release_key(name))
@@ -162,6 +163,8 @@ class PackageImporter:
                 new.append(file)
             elif file.sha256 not in {None, sha256}:
                 result.problems.append(f"{name} already exists here, with different content")
+            elif name in lost:
+                new.append(file)
             else:
                 result.present += 1
         return new

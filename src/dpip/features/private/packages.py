@@ -17,23 +17,24 @@ import json
 import secrets
 from dataclasses import astuple, dataclass
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError, UsageError
+from dpip.simple.archive_metadata import Distribution
 from dpip.simple.client import Fetched
 from dpip.simple.filenames import release_key
-from dpip.simple.model import File, Project, ProjectEntry
+from dpip.simple.model import File, Project, ProjectEntry, version_in
 from dpip.simple.names import normalize
 from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, uploads_of
-from dpip.simple.upload import FileExists, TokenPermissions
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of, uploads_of
+from dpip.simple.upload import FileExists, TokenPermissions, Upload
 
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import AsyncIterator, Iterable, Sequence
 
-    from dpip.simple.upload import Upload
     from dpip.store.state import State
 
 TOKEN_PREFIX = "dpip-"
@@ -245,6 +246,45 @@ class PrivatePackages:
                 if _page_of(database, name) == name:
                     database.execute("DELETE FROM routes WHERE pattern=?", (name,))
 
+    # After the loss of `state.db`, see `recovery.py`
+
+    def relist(self, page: str, file: File, user: str) -> None:
+        """List a file on a page again, unless its row is left. `set_metadata` completes it."""
+        project, now = project_of(page), format_time(datetime.now(UTC))
+        version = version_in(file.filename) or ""
+        made = Distribution(
+            file.filename, project, version, file.is_wheel, b"", file.requires_python
+        )
+        upload = Upload(made, Path(), file.size or 0, file.sha256 or "", owner="")
+        with self._state.transaction() as database:
+            query = "SELECT 1 FROM uploads WHERE filename=?"
+            if database.execute(query, (file.filename,)).fetchone():
+                return
+            if page != project:
+                # It was extended. Otherwise its uploads would take the name of a public project.
+                routes = [(page, PRIVATE), (project, DEFAULT_SOURCE)]
+                database.executemany(
+                    "INSERT INTO routes VALUES (?,?) ON CONFLICT DO NOTHING", routes
+                )
+            _insert(database, upload, file.filename, file.upload_time or now, file.yanked)
+            _log(database, LogEntry(file.filename, now, "recover", user, ""))
+
+    def without_metadata(self) -> list[tuple[str, str, str]]:
+        """Return the name, the SHA-256 and the page of each listed file that has no metadata."""
+        return self._state.read(
+            "SELECT filename, sha256, project FROM uploads WHERE deleted=0 AND length(metadata)=0"
+        )
+
+    def set_metadata(self, made: Distribution) -> None:
+        """Store what the archive of a listed file says about itself."""
+        self._state.write(
+            "UPDATE uploads SET metadata=?, requires_python=COALESCE(requires_python, ?)"
+            " WHERE filename=?",
+            made.metadata,
+            made.requires_python,
+            made.filename,
+        )
+
     # Names
 
     def extend(self, project: str, user: str) -> None:
@@ -326,10 +366,6 @@ class PrivatePackages:
         """Return whether a file is listed, and yanked for a reason; not yanked for None."""
         query = "SELECT 1 FROM uploads WHERE filename=? AND NOT deleted AND yanked IS ?"
         return bool(self._state.read(query, filename, reason))
-
-    def has_file(self, sha256: str) -> bool:
-        """Return whether a file with this SHA-256 was ever uploaded."""
-        return bool(self._state.read("SELECT 1 FROM uploads WHERE sha256=? LIMIT 1", sha256))
 
     def yank(self, filename: str, reason: str | None, user: str) -> str:
         """Yank a file, or undo that if `reason` is None (PEP 592); return its project."""

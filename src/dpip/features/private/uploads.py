@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -27,13 +28,15 @@ from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, uploads_of
 from dpip.simple.upload import FileExists, Upload, UploadForbidden
 from dpip.store.catalog.records import ArchiveRecord
-from dpip.store.content_store import ipfs_errors
+from dpip.store.uploads import NewFile
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Sequence
+    from collections.abc import Hashable, Iterator, Sequence
 
     from dpip.features.private.packages import ImportedFile, PrivatePackages
     from dpip.node.core import NodeCore
+    from dpip.store.databases import Databases
+    from dpip.store.uploads import UploadStore
 
 log = logging.getLogger(__name__)
 READ_SIZE = 2**20
@@ -45,8 +48,7 @@ class PrivateUploads:
     def __init__(self, core: NodeCore, private: PrivatePackages) -> None:
         self._private = private
         self._state = core.stored.state
-        self._contents = core.stored.contents
-        self._archives = core.stored.contents.files
+        self._stored = core.stored
         self._catalog = core.stored.catalog
         self._routes = core.index.routes
         self._upstream = core.index.upstream
@@ -161,8 +163,8 @@ class PrivateUploads:
                 made, size = describe(path, file.filename, name), path.stat().st_size
             made = replace(made, requires_python=file.requires_python or made.requires_python)
             uploads.append(Upload(made, path, size, file.sha256, user))
-            self._store(uploads[-1], now.timestamp())
-        self._private.add_project(zip(files, uploads, strict=True), source, format_time(now))
+        with storing(self._stored, self._stored.uploads, uploads):
+            self._private.add_project(zip(files, uploads, strict=True), source, format_time(now))
 
     def _check_team(self, name: str) -> None:
         if TEAM in map(self._routes().source_of, (name, uploads_of(name))):
@@ -204,33 +206,34 @@ class PrivateUploads:
         return ""
 
     def _store_and_list(self, upload: Upload, now: datetime, warning: str) -> bool:
-        """Store and list an upload; return whether it is new. A refused archive is deleted."""
-        is_new_archive = self._store(upload, now.timestamp())
-        try:
+        """Store and list an upload; return whether it is new."""
+        with storing(self._stored, self._stored.uploads, [upload]):
             return self._private.add_file(upload, format_time(now), warning)
-        except FileExists:
-            if is_new_archive and not self._private.has_file(upload.sha256):
-                self._catalog.drop_archive(upload.sha256).result()
-                self._archives.delete(upload.sha256)
-            raise
 
-    def _store(self, upload: Upload, now: float) -> bool:
-        """Store the archive; return whether it is new."""
-        filename = upload.distribution.filename
-        # The archive may have been downloaded before. Once it counts as used, a running round of
-        # the size limit does not remove it.
-        with ipfs_errors():
-            self._contents.touch([upload.sha256])
-        stored = self._archives.find(upload.sha256, filename)
-        if stored is not None and stored.size == upload.size:
-            return False
-        cid = _cid_of(upload.path)
-        with disk_errors(upload.path):
-            self._archives.put(upload.path, upload.sha256, filename)
-        self._catalog.put_archive(
-            ArchiveRecord(upload.sha256, filename, upload.size, cid, "upload", now)
-        ).result()
-        return True
+
+@contextlib.contextmanager
+def storing(databases: Databases, store: UploadStore, uploads: Sequence[Upload]) -> Iterator[None]:
+    """Store the archives of uploads, for a block that lists them. See `UploadStore.adding`.
+
+    Mark them as private first.
+    """
+    files = [NewFile(each.path, each.sha256, each.distribution.filename) for each in uploads]
+    with store.adding(databases.state, files):
+        for file, upload in zip(files, uploads, strict=True):
+            cid = _cid_of(file.path)
+            record = ArchiveRecord(
+                file.sha256, file.filename, upload.size, cid, "upload", time.time()
+            )
+            databases.catalog.put_archive(record).result()
+        try:
+            yield
+        except FileExists:
+            # `adding` is about to remove the refused files.
+            for file in files:
+                is_listed = databases.state.listed_uploads(file.sha256)
+                if not is_listed and store.cache.find(file.sha256) is None:
+                    databases.catalog.drop_archive(file.sha256).result()
+            raise
 
 
 def _cid_of(path: Path) -> str:

@@ -156,7 +156,13 @@ class BucketArchives:
                 self._mark_public(sha256)
 
     def adopt(
-        self, sha256: str, filename: str, max_size: int, blake2b: str = ""
+        self,
+        sha256: str,
+        filename: str,
+        max_size: int,
+        blake2b: str = "",
+        *,
+        must_be_shared: bool = True,
     ) -> tuple[StoredArchive, CID] | None:
         """Add an archive that another home has shared; None if the bucket has no good copy."""
         if self._is_paused():
@@ -171,8 +177,9 @@ class BucketArchives:
         try:
             check_names(sha256, filename)
             # Without this mark it may be a private package, which knowing its hash must not reveal.
-            with self._errors():
-                self._bucket.head(f"{sha256}/public")
+            if must_be_shared:
+                with self._errors():
+                    self._bucket.head(f"{sha256}/public")
             entry = self._verify(sha256, filename, max_size, update)
             if blake2b and digest.hexdigest() != blake2b:
                 return None

@@ -15,6 +15,7 @@ import tempfile
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol, runtime_checkable
 
@@ -45,6 +46,8 @@ class StoredArchive:
     """Opens it for reading; seek to read a range. Raises OSError if it is gone."""
     path: Path | None = None
     """The file, if the store is a local folder: for mmap."""
+    is_permanent: bool = False
+    """Whether the store keeps this archive even after `delete`, so that evicting it is no use."""
 
     def read(self, offset: int = 0, length: int = -1) -> bytes:
         """Return a range of the bytes, or all."""
@@ -128,11 +131,18 @@ class SharedArchiveStore(ArchiveStore, Protocol):
         ...
 
     def adopt(
-        self, sha256: str, filename: str, max_size: int, blake2b: str = ""
+        self,
+        sha256: str,
+        filename: str,
+        max_size: int,
+        blake2b: str = "",
+        *,
+        must_be_shared: bool = True,
     ) -> tuple[StoredArchive, CID] | None:
         """Verify and add an archive that another home has shared, or return None.
 
-        If `blake2b` is given, the archive must have that BLAKE2b-256 digest too.
+        If `blake2b` is given, the archive must have that BLAKE2b-256 digest too. Turn
+        `must_be_shared` off only for an archive that is known to belong to this home.
         """
         ...
 
@@ -148,14 +158,12 @@ class RemoteStoreError(OSError):
 class LocalArchives:
     """Archives in a folder, as `whole/ab/<sha256>/<filename>`; partial files in `arriving/`.
 
-    The catalog of a home can be rebuilt from the file names.
+    The folders are made when they are first needed.
     """
 
     def __init__(self, root: Path) -> None:
         self._whole = root / "whole"
         self._scratch = root / "arriving"
-        for folder in (self._whole, self._scratch):
-            folder.mkdir(parents=True, exist_ok=True)
 
     @property
     def scratch(self) -> Path:
@@ -187,6 +195,8 @@ class LocalArchives:
         """Move a finished file in: fsync, then one atomic rename."""
         check_names(sha256, filename)
         folder = self._whole / sha256[:2] / sha256
+        # The name of each new folder has to reach the disk too, or a power cut loses the archive.
+        new_parents = list(takewhile(lambda parent: not parent.exists(), folder.parents))
         folder.mkdir(parents=True, exist_ok=True)
         with source.open("rb+") as file:
             sync(file.fileno())
@@ -194,7 +204,7 @@ class LocalArchives:
         known = self.find(sha256, filename)
         path = folder / (known.filename if known else filename)
         replace(source, path)
-        for changed in (folder, folder.parent):
+        for changed in (folder, folder.parent, *(new.parent for new in new_parents)):
             sync_folder(changed)
         return local_archive(path, sha256, about)
 

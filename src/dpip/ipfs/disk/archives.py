@@ -117,8 +117,9 @@ class Archives:
             last = rows[-1][0]
 
     def present(self) -> Iterator[Archive]:
-        """Yield the archives that have a complete file, without reading the other records."""
-        return (archive for file in self.files if (archive := self.find(file.sha256)))
+        """Yield the archives whose complete file can be deleted, without reading other records."""
+        files = (file for file in self.files if not file.is_permanent)
+        return (archive for file in files if (archive := self.find(file.sha256)))
 
     def whole(self, archive: Archive) -> StoredArchive | None:
         """Return the whole file of an archive if it is here."""
@@ -145,6 +146,8 @@ class Archives:
                 raise NotFound(f"no archive {sha256}")
             # Chunks would bring the content of a remote store back to the local disk.
             split = split and not isinstance(self.files, SharedArchiveStore)
+            # Beside a file that is never deleted, they would only take more space.
+            split = split and not file.is_permanent
             try:
                 archive = self._import(file, search, split=split)
             except FileNotFoundError as error:
@@ -208,7 +211,7 @@ class Archives:
         whole = self.whole(archive)
         if whole is None:
             return False
-        again = self._import(whole, None)
+        again = self._import(whole, None, split=archive.recipe is not None)
         # The missing blocks are back only if the import has made the same ones as the first time.
         return again.root == archive.root and again.recipe == archive.recipe
 

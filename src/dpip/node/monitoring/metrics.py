@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry, Counter, Histogram, ProcessColl
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
+from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import uncached
 from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.monitoring import logs
@@ -111,6 +112,7 @@ class _Collector:
         yield from self.stats.registry.collect()
         yield from _activity(self.core)
         yield from _health(self.core)
+        yield from _losses(self.core)
         yield from _savings(self.core.traffic)
         yield from self.of_features
 
@@ -163,6 +165,19 @@ def _health(core: NodeCore) -> Iterator[Metric]:
     )
     names = {*core.supervisor.tasks, *failing}
     yield _with_values(tasks, {name: name not in failing for name in names})
+
+
+def _losses(core: NodeCore) -> Iterator[Metric]:
+    is_state_damaged = core.losses.is_state_damaged
+    try:
+        # From the record, so that it also counts what `dpip store verify` or a backup has found.
+        lost = len(core.stored.state.lost_uploads())
+        yield GaugeMetricFamily("dpip_lost_uploads", "Uploads that are missing or damaged.", lost)
+    except DpipError:
+        is_state_damaged = True
+    yield GaugeMetricFamily(
+        "dpip_state_damaged", "1 if state.db is missing or damaged, else 0.", is_state_damaged
+    )
 
 
 def _savings(traffic: Traffic) -> Iterator[Metric]:

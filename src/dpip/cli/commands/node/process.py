@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import argparse
-import json
 import sys
 from pathlib import Path
 from typing import Any
 
 from dpip import settings
-from dpip.base import output
 from dpip.base.errors import AlreadyRunning, NotRunning, UsageError
 from dpip.base.http.urls import without_credentials
-from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import is_of_one_command, is_upstream
 from dpip.cli.arguments import add_json
-from dpip.cli.output import Progress, print_result
+from dpip.cli.output import print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control
 from dpip.client.ipc.admin import Admin, NodeUnreachable
@@ -68,7 +65,9 @@ def run(args: argparse.Namespace) -> int:
 
         return run_node(config, Launch(flags, args.background), build)
     if args.action in {"backup", "restore"}:
-        return _copy(config, args)
+        from dpip.cli.commands.node.backup import run_backup, run_restore  # noqa: PLC0415 - slow
+
+        return (run_backup if args.action == "backup" else run_restore)(config.home, args)
     node = _start(config, flags) if args.action == "start" else _restart(config)
     print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=args.json)
     return 0
@@ -96,25 +95,6 @@ def _logs(home: Path, count: int) -> int:
     sys.stdout.writelines(f"{line.decode('utf-8', 'replace')}\n" for line in last)
     if not lines:
         print_summary(f"Nothing is logged in {log}")
-    return 0
-
-
-def _copy(config: settings.Settings, args: argparse.Namespace) -> int:
-    from dpip.store.backup import backup, restore  # noqa: PLC0415 - slow
-
-    if args.action == "backup":
-        with Progress("backing up", unit="B") as progress:
-            done = backup(
-                config.home, args.file, packages_only=args.packages_only, progress=progress.show
-            )
-        text = f"Wrote {args.file}"
-    else:
-        with Progress("restoring", unit="B") as progress:
-            done = restore(args.file, config.home, progress.show)
-        text = f"Restored {config.home}"
-    text += f": {counted(done.files, 'file')}, {format_size(done.size)}"
-    facts = {"files": done.files, "bytes": done.size}
-    output.report(args.file, json.dumps(facts) if args.json else text)
     return 0
 
 

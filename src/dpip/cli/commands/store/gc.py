@@ -83,7 +83,7 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
         private, catalog = databases.state.listed_upload_hashes(), databases.catalog
         released = _released(catalog, archives, private, deleted=args.deleted, grace=grace)
         if args.cache:
-            # Private archives have no other source.
+            # Uploads keep their CIDs. Their files are out of reach here: see `Limit.spared`.
             released |= {(one.root, PIN) for one in archives.listing() if one.sha256 not in private}
         done = collect(
             archives,
@@ -99,6 +99,8 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
             if not args.dry_run:
                 limit.forget(file.sha256)
                 archives.files.delete(file.sha256)
+        if args.cache and not args.dry_run:
+            _drop_cached_copies_of_uploads(archives)
         answer = asdict(done) | {"dry_run": args.dry_run, "freed": 0}
         if not args.dry_run:
             answer["freed"] = disk.trim(archives, hot_size_of(config)).freed
@@ -164,8 +166,16 @@ def _new(archives: Archives, private: set[str], grace: float) -> Iterator[Stored
     """Yield downloads that are not in the store yet, except private and recent ones."""
     before = archives.store.clock() - grace
     for file in archives.new():
-        if file.sha256 not in private and file.modified <= before:
+        is_upload = file.is_permanent or file.sha256 in private
+        if not is_upload and file.modified <= before:
             yield file
+
+
+def _drop_cached_copies_of_uploads(archives: Archives) -> None:
+    """Delete from the cache what the uploads have too, as they do after an upgrade."""
+    for file in archives.files:
+        if file.is_permanent:
+            archives.files.delete(file.sha256)
 
 
 def _released(

@@ -1,7 +1,7 @@
 """`dpip store verify`: check stored packages for damage, and repair them.
 
-Reads the catalog, the blocks and the archives of all indexes. With `--index`, a published index
-is compared with upstream instead.
+Reads state.db, all uploads, and the cache: its catalog, blocks and archives. With `--index`, a
+published index is compared with upstream instead.
 
 The exit code is 1 if something is wrong and was not repaired, and 9 if nothing is, but something
 could not be checked.
@@ -22,6 +22,7 @@ from dpip.cli.output import Progress, print_result
 from dpip.features.mirror.verify import verification
 from dpip.features.published import comparison
 from dpip.simple.names import normalize
+from dpip.store.home_check import REPAIR_HINT
 
 if TYPE_CHECKING:
     import argparse
@@ -100,6 +101,8 @@ def run(args: argparse.Namespace) -> int:
         place = args.index or config.home
         sys.stderr.write(f"warning: nothing was checked: found no packages in {place}\n")
     print_result(asdict(report), *lines, as_json=args.json, is_prose=True)
+    if any(one.kind == verification.LOST_UPLOAD for one in report.findings):
+        sys.stderr.write(f"hint: {REPAIR_HINT}\n")
     if not all(one.repaired for one in report.findings):
         return 1
     return UNCHECKED if report.problems else 0

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.ipfs.disk import INDEX, FileFinding
-from dpip.store.content_store import open_blocks, opened
+from dpip.store.content_store import open_blocks, open_uploads, opened
 from dpip.store.databases import Databases
+from dpip.store.home_check import check_home
 from dpip.store.scan import Report, Scan, archives_of
 
 if TYPE_CHECKING:
@@ -18,6 +19,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.settings import Settings
+
+LOST_UPLOAD = "lost-upload"
+"""Kind of the finding about an upload of which the home has no intact copy."""
 
 
 def verify(
@@ -31,15 +35,16 @@ def verify(
 ) -> Report:
     """Check the projects `names` of a home, else all. With `quick`, no archive is hashed.
 
-    `block_progress` counts the bytes of blocks; then `progress` counts archives.
+    `block_progress` counts the bytes of uploads and of blocks; then `progress` counts archives.
     Raises UsageError, and the errors of opening a home.
     """
     with Databases(settings.home) as databases:
+        report = Report()
+        reported = _check_uploads(databases, names, report, block_progress, quick=quick)
         catalog = databases.catalog
         total = catalog.totals()["archives"]
         if names:
             total = sum(len(archives_of(catalog, name)) for name in names)
-        report = Report()
         if repair:
             report.findings += _repair_block_index(settings.home)
         with opened(settings.home) as contents:
@@ -49,6 +54,7 @@ def verify(
                 report,
                 quick=quick,
                 repair=repair,
+                skipped=reported,
                 on_checked=lambda name: progress(total, report.archives, name),
                 on_discard=partial(_queue_for_sync, databases),
             )
@@ -57,6 +63,30 @@ def verify(
             else:
                 scan.everything(block_progress)
     return report
+
+
+def _check_uploads(
+    databases: Databases,
+    names: Sequence[str],
+    report: Report,
+    progress: Callable[[int, int], object],
+    *,
+    quick: bool,
+) -> set[str]:
+    """Report the uploads that are lost or could not be checked, and return their hashes."""
+    result = check_home(
+        databases.state,
+        open_uploads(databases.home.root),
+        projects=names,
+        quick=quick,
+        progress=lambda total, done, _: progress(total, done),
+    )
+    for loss in result.lost:
+        finding = FileFinding(LOST_UPLOAD, loss.filename, loss.problem, {"index": loss.sha256})
+        report.findings.append(finding)
+        report.archives += 1
+    report.problems += map(str, result.unchecked)
+    return {each.sha256 for each in (*result.lost, *result.unchecked)}
 
 
 def _queue_for_sync(databases: Databases, sha256: str) -> None:

@@ -42,7 +42,6 @@ from dpip.features.published.snapshot_import import (
     BadSnapshot,
     files_of,
     root_of,
-    store_archive,
     store_index,
     verified,
 )
@@ -346,7 +345,6 @@ def _import(
     ):
         _check_private(path, index.private, databases, is_wanted=args.include_private)
         for each in index.private:
-            # Listed first, so that a running node never takes the archive for a public one.
             file = each.file
             changes.change(
                 config.home,
@@ -356,9 +354,6 @@ def _import(
                 filename=file.filename,
                 sha256=file.sha256,
             )
-        # Only now, because files with the same content share the copy that this moves away.
-        for each in index.private:
-            store_archive(archives, databases.catalog, each)
         store_index(archives, databases.catalog, index, storing.show)
     files = [each.file for each in (*index.public, *index.private)]
     if not args.quiet:

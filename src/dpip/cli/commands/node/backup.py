@@ -1,0 +1,91 @@
+"""`dpip node backup` and `dpip node restore`: copy a home to a tar file, and back."""
+
+from __future__ import annotations
+
+import json
+import sys
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+from dpip.base import output
+from dpip.base.units import counted, format_size
+from dpip.cli.output import Progress, print_result
+from dpip.store.backup import backup, restore
+from dpip.store.home_check import REPAIR_HINT
+from dpip.store.restores import RESUME_HINT, WAITING
+
+if TYPE_CHECKING:
+    import argparse
+    from pathlib import Path
+
+    from dpip.store.backup.manifest import Manifest
+    from dpip.store.state import TokenName
+
+
+def run_backup(home: Path, args: argparse.Namespace) -> int:
+    """Write a backup, and say what it lacks; returns the exit code."""
+    with Progress("backing up", unit="B") as progress:
+        manifest = backup(home, args.file, packages_only=args.packages_only, progress=progress.show)
+    if manifest.left_out:
+        sys.stderr.write(
+            f"warning: left out {counted(len(manifest.left_out), 'damaged file')} of the cache,"
+            f" such as {manifest.left_out[0]}\nhint: run `dpip store verify --repair`\n"
+        )
+    _warn_of_losses(manifest)
+    text = f"Wrote {args.file}: {_amount(manifest)}"
+    output.report(args.file, json.dumps(_facts(manifest)) if args.json else text)
+    return 0
+
+
+def run_restore(home: Path, args: argparse.Namespace) -> int:
+    """Restore a backup, and say what has gone back in time; returns the exit code."""
+    with Progress("restoring", unit="B") as progress:
+        restored = restore(args.file, home, progress.show)
+    manifest = restored.manifest
+    facts = {
+        **_facts(manifest),
+        "tokens": [token._asdict() for token in restored.tokens],
+        "team_waits": restored.team_waits,
+    }
+    print_result(
+        facts,
+        f"Restored {home}: {_amount(manifest)}",
+        f"The backup was made on {manifest.created:%Y-%m-%d at %H:%M} UTC.",
+        *_token_lines(restored.tokens),
+        as_json=args.json,
+    )
+    _warn_of_losses(manifest)
+    if restored.team_waits:
+        sys.stderr.write(f"warning: {WAITING}\nhint: {RESUME_HINT}\n")
+    return 0
+
+
+def _token_lines(tokens: list[TokenName]) -> list[str]:
+    if not tokens:
+        return []
+    return [
+        "These tokens are valid again, even if you have revoked them since:",
+        *(f"  {token.id}  {token.name}" for token in tokens),
+        "Revoke one with `dpip private token remove NAME`, before you start the node.",
+    ]
+
+
+def _warn_of_losses(manifest: Manifest) -> None:
+    for loss in manifest.lost_uploads:
+        sys.stderr.write(f"warning: the backup lacks {loss}\n")
+    if manifest.lost_uploads:
+        sys.stderr.write(f"hint: {REPAIR_HINT}\n")
+
+
+def _amount(manifest: Manifest) -> str:
+    return f"{counted(len(manifest.files), 'file')}, {format_size(manifest.size)}"
+
+
+def _facts(manifest: Manifest) -> dict[str, Any]:
+    return {
+        "files": len(manifest.files),
+        "bytes": manifest.size,
+        "created": manifest.created.isoformat(),
+        "lost_uploads": [asdict(loss) for loss in manifest.lost_uploads],
+        "left_out": manifest.left_out,
+    }

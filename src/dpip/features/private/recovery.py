@@ -1,0 +1,163 @@
+"""Make a new `state.db` from what is left after it was lost or damaged.
+
+Three things may be left: the readable rows of the damaged file, the uploaded files themselves, and
+the stored pages of private and routed projects. None of them is complete, so this is never done
+unasked. Where they leave a doubt, a name becomes private.
+
+The new database is put together in another folder. So an interrupted recovery leaves the home as
+refused as it was, and can simply be repeated.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.base.system.databases import rename_damaged, salvage
+from dpip.base.system.files import sync_folder
+from dpip.client.ipc.process import home_lock
+from dpip.features.private.packages import PrivatePackages, format_time
+from dpip.home import Home, disk_errors
+from dpip.simple.archive_metadata import describe
+from dpip.simple.model import File
+from dpip.simple.names import project_from_filename
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, project_of
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.content_store import ipfs_errors, open_uploads
+from dpip.store.home_check import check_home
+from dpip.store.restores import note_restore
+from dpip.store.state import State, StateLost
+from dpip.store.state_schema import FORMAT
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+    from dpip.store.state import LostUpload
+    from dpip.store.uploads import UploadStore
+
+
+@dataclass(frozen=True, slots=True)
+class Recovered:
+    """What the new `state.db` has: numbers of uploaded files, tokens, routes and rules."""
+
+    uploads: int
+    tokens: int
+    routes: int
+    rulings: int
+    lost_uploads: list[LostUpload]
+    team_waits: bool
+    """Whether this is a team's server, which now waits for its owner: see `note_restore`."""
+
+
+def recover(
+    home: Path, user: str, progress: Callable[[int, int, str], object] = lambda *_: None
+) -> Recovered | None:
+    """Replace a lost or damaged `state.db`; return None, and change nothing, if it is intact.
+
+    The damaged file is renamed. `user` is logged, and `progress` counts the bytes of uploads.
+    Raises AlreadyRunning, HomeNotWritable, DiskFull and ObjectStoreUnavailable.
+    """
+    paths = Home(home)
+    if not paths.has_state() or _is_intact(paths):
+        return None
+    with home_lock(home), disk_errors(home), ipfs_errors():
+        shutil.rmtree(paths.staging, ignore_errors=True)
+        try:
+            with closing(State(paths.staging)) as state:
+                recovered = _fill(state, paths, user, progress)
+            rename_damaged(paths.state)
+            Home(paths.staging).state.rename(paths.state)
+            sync_folder(home)
+        finally:
+            shutil.rmtree(paths.staging, ignore_errors=True)
+    return recovered
+
+
+def _is_intact(home: Home) -> bool:
+    try:
+        with closing(State(home.root)) as state:
+            state.check()
+    except StateLost:
+        if home.restore_lock.exists():
+            raise  # Nothing is lost: the backup is still there.
+        return False
+    return True
+
+
+def _fill(
+    state: State, home: Home, user: str, progress: Callable[[int, int, str], object]
+) -> Recovered:
+    if home.state.exists():
+        with state.connection() as connection:
+            salvage(home.state, connection, FORMAT.tables)
+    store = open_uploads(home.root)
+    private = PrivatePackages(state)
+    with closing(Catalog(home.catalog)) as catalog:
+        sources = _sources_of_pages(catalog)
+        # Pages come first, because they also say when a file was uploaded, and if it is yanked.
+        on_pages = list(_files_on_pages(catalog, sources))
+    for page, file in on_pages:
+        private.relist(page, file, user)
+    known = state.uploaded_hashes()
+    for page, file in _stored_files(store):
+        if file.sha256 not in known:
+            private.relist(page, file, user)
+    _recover_routes(state, sources)
+    lost = check_home(state, store, progress=progress).lost
+    _read_metadata(private, store, {loss.sha256 for loss in lost})
+    return Recovered(
+        uploads=len(state.listed_uploads()),
+        tokens=len(state.valid_tokens()),
+        routes=len(state.routes()),
+        rulings=state.read("SELECT count(DISTINCT topic) FROM rulings")[0][0],
+        lost_uploads=lost,
+        team_waits=note_restore(state, None),
+    )
+
+
+def _sources_of_pages(catalog: Catalog) -> dict[str, str]:
+    """Return the source of each stored page that is neither upstream's nor the team's."""
+    query = "SELECT name, source FROM projects WHERE index_url=? AND source NOT IN (?,?)"
+    try:
+        return dict(catalog.read(query, OWN_INDEX, DEFAULT_SOURCE, TEAM))
+    except DpipError:
+        return {}  # The same accident may have hit the cache.
+
+
+def _files_on_pages(catalog: Catalog, sources: dict[str, str]) -> Iterator[tuple[str, File]]:
+    for page, source in sources.items():
+        with suppress(DpipError):
+            if source == PRIVATE and (project := catalog.project(page)):
+                yield from ((page, file) for file in project.files)
+
+
+def _stored_files(store: UploadStore) -> Iterator[tuple[str, File]]:
+    """Yield each file among the uploads with its project. Only an accepted upload gets there."""
+    for stored in store:
+        if project := project_from_filename(stored.filename):
+            uploaded = format_time(datetime.fromtimestamp(stored.modified, UTC))
+            hashes = {"sha256": stored.sha256}
+            yield project, File(stored.filename, "", hashes, size=stored.size, upload_time=uploaded)
+
+
+def _recover_routes(state: State, sources: dict[str, str]) -> None:
+    """Route each project to the source of its stored page, unless a route for it is left."""
+    routes = Routes.from_patterns(state.routing_table())
+    for name, source in sources.items():
+        if name not in routes.names and routes.source_of(name) == DEFAULT_SOURCE:
+            state.set_route(name, source)
+
+
+def _read_metadata(private: PrivatePackages, store: UploadStore, lost: set[str]) -> None:
+    """Complete the uploads that were listed again with what their archives say."""
+    archives = store.with_cache()
+    for filename, sha256, page in private.without_metadata():
+        if sha256 not in lost and (stored := archives.find(sha256, filename)):
+            with stored.as_file() as path:
+                private.set_metadata(describe(path, filename, project_of(page)))

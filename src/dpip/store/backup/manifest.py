@@ -1,0 +1,217 @@
+"""What a backup says about itself, and how to tell that it is complete.
+
+A backup is a tar file with the files of a home under their own paths, so `tar` can take out a
+single package. Its last member is `manifest.json`, with the size and SHA-256 of all others.
+
+tar has checksums only for its headers, and Python's tarfile takes a damaged header for the end of
+the archive. So `verify` also looks at what follows the last member. That protects the backups of
+older releases too, which have no manifest.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import tarfile
+import zlib
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path, PurePosixPath
+from typing import IO, TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.home import ENTRIES, Home
+from dpip.ipfs.archive import is_sha256
+from dpip.store.state import LostUpload  # noqa: TC001 - msgspec reads the type
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+    ShowProgress = Callable[[int, int, str], object]
+    """Gets the total and the finished bytes, and the name of a file."""
+
+MANIFEST = Home.manifest.as_posix()
+DATABASES = (".db", ".sqlite", ".sqlite3")
+PIECE = 2**20
+_END_OF_ARCHIVE = 2 * tarfile.BLOCKSIZE
+"""Bytes of zeros that follow the last member of a tar file, at least."""
+
+
+class BackupFailed(DpipError):
+    """The home could not be copied consistently, or the file is not a backup."""
+
+    slug = "backup-failed"
+
+
+class BackupDamaged(BackupFailed):
+    """A backup is incomplete, or a file in it has changed."""
+
+    slug = "backup-damaged"
+    default_hint = (
+        "use another backup. If there is no other, unpack this one with `tar -xf FILE -C HOME`,"
+        " and see what is left with `dpip store verify --repair`"
+    )
+
+
+class FileDigest(msgspec.Struct, frozen=True):
+    """The size of a file in bytes, and its SHA-256."""
+
+    size: int
+    sha256: str
+
+
+class Manifest(msgspec.Struct, frozen=True):
+    """The contents of a backup."""
+
+    created: datetime
+    files: dict[str, FileDigest]
+    """By their path in the home, with slashes."""
+    lost_uploads: list[LostUpload] = []
+    """The uploads that `state.db` lists, but whose bytes could not be had."""
+    left_out: list[str] = []
+    """The files of the cache that were damaged."""
+
+    @property
+    def size(self) -> int:
+        """The bytes of all files."""
+        return sum(file.size for file in self.files.values())
+
+    def encode(self) -> bytes:
+        """Return the content of `manifest.json`, which has a checksum of its own."""
+        fields = msgspec.to_builtins(self)
+        return msgspec.json.format(msgspec.json.encode({**fields, "checksum": _checksum(fields)}))
+
+    @classmethod
+    def decode(cls, content: bytes) -> Manifest:
+        """Read `manifest.json`. Raises ValueError if it is damaged."""
+        try:
+            fields = msgspec.json.decode(content, type=dict)
+            if fields.pop("checksum", None) == _checksum(fields):
+                return msgspec.convert(fields, cls)
+        except (msgspec.DecodeError, UnicodeError, RecursionError):
+            pass
+        raise ValueError(f"{MANIFEST} has changed")
+
+
+def _checksum(fields: Mapping[str, object]) -> str:
+    return hashlib.sha256(msgspec.json.encode(fields, order="sorted")).hexdigest()
+
+
+def digest_of(content: IO[bytes]) -> FileDigest:
+    """Read an open file to its end. Raises OSError."""
+    digest = hashlib.sha256()
+    size = 0
+    while piece := content.read(PIECE):
+        digest.update(piece)
+        size += len(piece)
+    return FileDigest(size, digest.hexdigest())
+
+
+def hash_in_path(name: str) -> str | None:
+    """Return the SHA-256 that a stored package must have by its path; None for other files."""
+    path = Path(name)
+    is_package = any(map(path.is_relative_to, (Home.whole_archives, Home.whole_uploads)))
+    return path.parent.name if is_package and is_sha256(path.parent.name) else None
+
+
+class _WatchedFile(io.BufferedReader):
+    """A file that reports its position, because tarfile copies a large member in one call."""
+
+    def __init__(self, path: Path, progress: ShowProgress) -> None:
+        super().__init__(io.FileIO(path))
+        self._size = path.stat().st_size
+        self._progress = progress
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        data = super().read(size)
+        self._progress(self._size, self.tell(), "")
+        return data
+
+
+@contextmanager
+def open_backup(path: Path, progress: ShowProgress = lambda *_: None) -> Iterator[tarfile.TarFile]:
+    """Open a backup, which may be compressed. Raises OSError, EOFError and TarError."""
+    with _WatchedFile(path, progress) as file, tarfile.open(fileobj=file) as archive:
+        yield archive
+
+
+def files_in(archive: tarfile.TarFile) -> Iterator[tuple[str, tarfile.TarInfo]]:
+    """Yield the regular files of a backup, each with its path in the home."""
+    for member in archive:
+        if member.isfile():
+            # Somebody may have packed it again, with "./" before each name.
+            yield str(PurePosixPath(member.name)), member
+
+
+def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:
+    """Read a whole backup, and return its manifest. An older backup gets one from its contents.
+
+    Raises BackupDamaged.
+    """
+    try:
+        with open_backup(path, progress) as archive:
+            return _verify(archive)
+    except (tarfile.TarError, zlib.error, EOFError, OSError, OverflowError, ValueError) as error:
+        # tarfile appends the errors of all formats that it tried, one per line.
+        reason = str(error).partition(":\n")[0]
+        raise BackupDamaged(f"{path} is damaged, or is not a backup: {reason}") from None
+
+
+def _verify(archive: tarfile.TarFile) -> Manifest:
+    files: dict[str, FileDigest] = {}
+    manifest = None
+    newest = 0.0
+    for name, member in files_in(archive):
+        content = archive.extractfile(member)
+        assert content is not None, "regular files have content"
+        if name == MANIFEST:
+            manifest = Manifest.decode(content.read())
+        else:
+            files[name] = digest_of(content)
+            newest = max(newest, member.mtime)
+    _check_end(archive)
+    if manifest is None:
+        _check_without_manifest(files)
+        # The databases were copied just before they were packed, so they have the backup's date.
+        return Manifest(datetime.fromtimestamp(int(newest), UTC), files)
+    for name, expected in manifest.files.items():
+        if files.get(name) != expected:
+            raise ValueError(f"{name} has changed" if name in files else f"{name} is missing")
+    if unknown := files.keys() - manifest.files.keys():
+        raise ValueError(f"{min(unknown)} is not in its manifest")
+    return manifest
+
+
+def _check_end(archive: tarfile.TarFile) -> None:
+    """Raise ValueError unless the place where tarfile has stopped is the end of the archive."""
+    members, file = archive.getmembers(), archive.fileobj
+    if not members:
+        raise ValueError("it has no files")
+    last = members[-1]
+    file.seek(last.offset_data + last.size)
+    zeros = 0
+    while piece := file.read(PIECE):
+        if piece.strip(b"\0"):
+            raise ValueError(f"nothing can be read after {last.name}")
+        zeros += len(piece)
+    if zeros < _END_OF_ARCHIVE:
+        raise ValueError(f"it is cut off after {last.name}")
+
+
+def _check_without_manifest(files: Mapping[str, FileDigest]) -> None:
+    """Raise ValueError if the files of an older backup cannot be those of a whole home."""
+    for name, digest in files.items():
+        if hash_in_path(name) not in {None, digest.sha256}:
+            raise ValueError(f"{name} has changed")
+    # The databases come first. Without any other file, the rest was overwritten with zeros.
+    others = (Path(name).parts[0] for name in files if not name.endswith(DATABASES))
+    if not any(Path(name).stem in ENTRIES for name in others):
+        raise ValueError("it lacks the files of a home")
+    # `state.created` comes almost last, and a catalog is never made before the state.
+    state = [Home.state.as_posix(), Home.state_mark.as_posix()]
+    if files.keys() & {*state, Home.catalog.as_posix()}:
+        for name in state:
+            if name not in files:
+                raise ValueError(f"{name} is missing")

@@ -1,0 +1,177 @@
+"""Make a home from a backup: all of it, or nothing.
+
+The backup is verified before anything is written. It is then unpacked into a folder inside the
+home, because the home may be a mount point, which can be neither removed nor renamed. There it gets
+the check that any home gets, and only then do its files move into place.
+
+Meanwhile the home has the file `restore.lock`, and no node starts on it. If the restore is killed,
+that file stays. Otherwise a service manager could start a node on half a home, and that node would
+ask PyPI for the team's private names.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tarfile
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field
+from itertools import takewhile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError, HomeTooOld
+from dpip.base.system.files import make_private, sync, sync_folder
+from dpip.base.system.locks import try_lock
+from dpip.base.units import counted
+from dpip.base.unpack import unpack_tar
+from dpip.home import ENTRIES, Home, belongs_to_process, disk_errors
+from dpip.store.backup.manifest import BackupDamaged, BackupFailed, files_in, open_backup, verify
+from dpip.store.content_store import open_local_uploads
+from dpip.store.home_check import check_home
+from dpip.store.restores import note_restore
+from dpip.store.state import State, StateLost
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.store.backup.manifest import Manifest, ShowProgress
+    from dpip.store.state import TokenName
+
+
+class HomeNotEmpty(DpipError):
+    """A backup can only be restored into an empty home, so that nothing is overwritten."""
+
+    slug = "home-not-empty"
+    default_hint = "choose another directory with --home, or move this one away"
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """What the owner of a restored home has to know."""
+
+    manifest: Manifest
+    tokens: list[TokenName] = field(default_factory=list)
+    """They are valid, even if they were revoked after the backup."""
+    team_waits: bool = False
+    """Whether this is a team's server, which now waits for its owner: see `note_restore`."""
+
+
+def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) -> Restored:
+    """Restore a backup into a folder that is empty or does not exist.
+
+    Raises HomeNotEmpty, BackupDamaged, BackupFailed, DatabaseTooNew, DiskFull and HomeNotWritable.
+    Nothing has changed then.
+    """
+    if not source.is_file():
+        raise BackupFailed(f"file not found: {source}")
+    with disk_errors(home):
+        _require_empty(Home(home))
+        manifest = verify(source, lambda total, done, _: progress(total, done, "verifying"))
+        with _staged(Home(home)) as staging:
+            _unpack(source, manifest, staging, progress)
+            return _check(source, manifest, staging)
+
+
+def _require_empty(home: Home) -> None:
+    """Raise HomeNotEmpty if a folder has more than a new disk or a failed start leaves there."""
+    ignored = {Path("lost+found"), Home.gitignore}
+    if home.restore_lock.exists():
+        ignored.add(Home.staging)
+    for entry in sorted(home.root.iterdir()) if home.root.exists() else ():
+        path = Path(entry.name)
+        if path not in ignored and not (belongs_to_process(path) and path.stem in ENTRIES):
+            raise HomeNotEmpty(f"{home.root} is not empty: it has {path}")
+
+
+@contextmanager
+def _staged(home: Home) -> Iterator[Home]:
+    """Yield an empty folder, whose contents become the home if the block succeeds."""
+    folders = (home.root, *home.root.parents)
+    new_folders = list(takewhile(lambda folder: not folder.exists(), folders))
+    was_interrupted = home.restore_lock.exists()
+    home.root.mkdir(mode=0o700, parents=True, exist_ok=True)
+    try:
+        release = try_lock(home.restore_lock)
+    except TimeoutError:
+        raise HomeNotEmpty(f"another backup is being restored into {home.root}") from None
+    try:
+        # A node may have started while the backup was verified. From now on, none can.
+        _require_empty(home)
+        shutil.rmtree(home.staging, ignore_errors=True)
+        home.staging.mkdir(mode=0o700)
+        yield Home(home.staging)
+    except BaseException:
+        shutil.rmtree(home.staging, ignore_errors=True)
+        release()
+        with suppress(OSError):
+            if not was_interrupted:
+                home.restore_lock.unlink()
+            for folder in new_folders:
+                folder.rmdir()
+        raise
+    try:
+        _move_into_place(home)
+    finally:
+        release()
+    home.restore_lock.unlink(missing_ok=True)
+
+
+def _move_into_place(home: Home) -> None:
+    # A volume may belong to another user. Then each entry has to keep others out by itself.
+    with suppress(OSError):
+        make_private(home.root)
+    for entry in list(home.staging.iterdir()):
+        make_private(entry)
+        if not (place := home.root / entry.name).exists():
+            entry.rename(place)
+    shutil.rmtree(home.staging, ignore_errors=True)
+    sync_folder(home.root)
+
+
+def _unpack(source: Path, manifest: Manifest, staging: Home, progress: ShowProgress) -> None:
+    names = {name for name in manifest.files if not belongs_to_process(Path(name))}
+    try:
+        with open_backup(source, progress) as archive:
+            members = (member for name, member in files_in(archive) if name in names)
+            unpack_tar(archive, staging.root, members)
+    except (tarfile.TarError, EOFError) as error:
+        raise BackupFailed(f"{source} is not a backup: {error}") from None
+    # The owner may delete the backup next, so what cannot be fetched again has to be on the disk.
+    for path in staging.root.rglob("*"):
+        if path.is_relative_to(staging.whole_archives):
+            continue
+        if path.is_dir():
+            sync_folder(path)
+        else:
+            with path.open("rb+") as file:
+                sync(file.fileno())
+
+
+def _check(source: Path, manifest: Manifest, staging: Home) -> Restored:
+    """Check an unpacked home, and record in it that it is from a backup. Raises BackupDamaged."""
+    try:
+        if not staging.has_state():
+            return Restored(manifest)
+        with closing(State(staging.root)) as state:
+            _check_uploads(source, manifest, staging, state)
+            return Restored(manifest, state.valid_tokens(), note_restore(state, manifest.created))
+    except HomeTooOld:
+        # This release cannot look into it, but the one that made it can still use it.
+        return Restored(manifest)
+    except StateLost as error:
+        reason = error.message.replace(str(staging.state), str(Home.state))
+        raise BackupDamaged(f"{source} is damaged: {reason}") from None
+
+
+def _check_uploads(source: Path, manifest: Manifest, staging: Home, state: State) -> None:
+    named = {loss.sha256 for loss in manifest.lost_uploads}
+    # Older backups leave uploads in their bucket, which need not be within reach of this command.
+    in_bucket = {path.name for path in staging.bucket_lists.glob("*/??/*")}
+    unexpected = []
+    for loss in check_home(state, open_local_uploads(staging)).lost:
+        if loss.sha256 in in_bucket:
+            state.forget_loss(loss.sha256)
+        elif loss.sha256 not in named:
+            unexpected.append(loss)
+    if unexpected:
+        raise BackupDamaged(f"{source} lacks {counted(len(unexpected), 'upload')}: {unexpected[0]}")

@@ -1,0 +1,388 @@
+"""Back up a home to a tar file, also while the node is running.
+
+A nightly job writes to the same file each time, so a backup must not destroy the earlier one on the
+night after an accident. It therefore checks the home first, writes a temporary file, reads that
+again, and only then replaces the earlier backup. If the earlier one may have something that the
+home has lost, it is not replaced at all.
+
+Databases are copied with SQLite's backup API; all other files are immutable or append-only. The
+databases are copied first, so every file that they refer to already exists and is copied later.
+Files of the cache may be evicted meanwhile, or be damaged. They are left out, and never stop a
+backup. Partial downloads, logs and files of the running process are always left out.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import sqlite3
+import tarfile
+import tempfile
+import zlib
+from contextlib import ExitStack, closing, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+from dpip.base import output
+from dpip.base.system import databases
+from dpip.base.system.files import open_shared
+from dpip.base.units import counted
+from dpip.base.unpack import unpack_tar
+from dpip.home import Home, belongs_to_process, from_os
+from dpip.store.backup.manifest import (
+    DATABASES,
+    MANIFEST,
+    BackupDamaged,
+    BackupFailed,
+    FileDigest,
+    Manifest,
+    digest_of,
+    files_in,
+    hash_in_path,
+    open_backup,
+    verify,
+)
+from dpip.store.content_store import ipfs_errors, open_uploads
+from dpip.store.home_check import check_home
+from dpip.store.sqlite import from_sqlite
+from dpip.store.state import LISTED_UPLOADS, State, UploadRecord
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from dpip.store.backup.manifest import ShowProgress
+    from dpip.store.state import LostUpload
+
+LEFT_OUT = (
+    Home.partial_downloads,
+    Home.partial_uploads,
+    Home.reserve,
+    Home.bytecode,
+    Home.staging,
+    Home.manifest,
+)
+PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.uploads, Home.state, Home.state_mark)
+"""The parts of a home with packages, and the state that says which are private or blocked.
+
+Keys and settings are in none of them, and tokens are deleted from the copy.
+"""
+DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
+"""The folders whose files a backup can do without. So it can without any database but the state."""
+TRIES = 5
+
+
+class BackupWouldLoseData(BackupFailed):
+    """An earlier backup is not replaced, because it may have what the home has lost."""
+
+    slug = "backup-would-lose-data"
+    default_hint = "keep that file, and write the backup to a new one"
+
+
+class _HomeChanged(Exception):
+    """A file that the copied databases need has been removed since."""
+
+
+def backup(
+    home: Path,
+    target: Path,
+    *,
+    packages_only: bool = False,
+    progress: ShowProgress = lambda *_: None,
+) -> Manifest:
+    """Write a backup of the home to `target`, and return its manifest. The node may be running.
+
+    Only its owner can read it. It contains private keys, tokens and settings, except with
+    `packages_only`. A pipe or a device cannot be read again, so there the backup is not verified.
+
+    Raises BackupFailed, BackupWouldLoseData, DiskFull, OutputNotWritable and the errors of `State`.
+    An earlier file is unchanged then.
+    """
+    if not home.is_dir():
+        raise BackupFailed(f"home directory not found: {home}")
+    if target.resolve().is_relative_to(home.resolve()):
+        raise BackupFailed(f"{target} is inside the home", hint="choose another directory")
+    if target.is_dir():
+        raise BackupFailed(f"{target} is a directory", hint="specify a file name")
+    output.check(target)
+
+    def read_again(written: str) -> None:
+        try:
+            verify(Path(written), lambda total, done, _: progress(total, done, "verifying"))
+        except BackupDamaged as error:
+            message = f"{target} was not written, because {error.message}"
+            raise BackupFailed(message, hint="check the disk, and try again") from None
+
+    for tries_left in reversed(range(1 if output.is_stream(target) else TRIES)):
+        lost = _check(Home(home), target, progress, packages_only=packages_only)
+        try:
+            with (
+                ipfs_errors(),
+                output.OutputFile(target, private=True, verify=read_again) as file,
+                tarfile.open(fileobj=file, mode="w|") as archive,
+            ):
+                writer = _Writer(Home(home), archive, progress, packages_only=packages_only)
+                return writer.write(lost, may_start_again=tries_left > 0)
+        except _HomeChanged:
+            continue
+        except BrokenPipeError:
+            raise
+        except OSError as error:
+            raise from_os(error, target) from None
+    raise BackupFailed("the home changed during the backup", hint="try again when it is less busy")
+
+
+def _check(
+    home: Home, target: Path, progress: ShowProgress, *, packages_only: bool
+) -> list[LostUpload]:
+    """Check a home, and return the uploads that its backup will lack.
+
+    Raises BackupWouldLoseData if `target` must not be replaced, and the errors of `State`.
+    """
+    lost: list[LostUpload] = []
+    ever_uploaded: set[str] = set()
+    if home.has_state():
+        with closing(State(home.root)) as state:
+            result = check_home(state, open_uploads(home.root), progress=progress)
+            lost = result.lost + result.unchecked
+            ever_uploaded = state.uploaded_hashes()
+    # An empty file, such as one from mktemp, counts as a new one.
+    if output.is_stream(target) or not target.exists() or not target.stat().st_size:
+        return lost
+    if lost:
+        raise BackupWouldLoseData(
+            f"{target} is not replaced, because the new backup would lack"
+            f" {counted(len(lost), 'upload')}: {lost[0]}",
+            hint="`dpip store verify` lists them, and says how to repair the home; until then,"
+            " write backups to new files",
+        )
+    # After the loss of a disk, a node starts with a new home, in which nothing is damaged.
+    earlier_uploads, earlier_key = _irreplaceable_in(target)
+    if unknown := [each for each in earlier_uploads if each.sha256 not in ever_uploaded]:
+        raise BackupWouldLoseData(
+            f"{target} is not replaced, because it has {counted(len(unknown), 'upload')} that this"
+            f" home does not know, such as {unknown[0].filename}"
+        )
+    if earlier_key and (packages_only or earlier_key != _key_of(home)):
+        raise BackupWouldLoseData(
+            f"{target} is not replaced, because it has the key of a node, which the new backup"
+            " would lack"
+        )
+    return lost
+
+
+def _irreplaceable_in(earlier: Path) -> tuple[list[UploadRecord], bytes]:
+    """Return the uploads and the node's key in an earlier backup, as far as it can be read."""
+    with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
+        copy = Home(Path(folder))
+        wanted = {Home.state.as_posix(), Home.node_key.as_posix()}
+        # It may be any other file that the user wants to overwrite.
+        with suppress(tarfile.TarError, zlib.error, EOFError, OSError), open_backup(earlier) as tar:
+            unpack_tar(tar, copy.root, (each for name, each in files_in(tar) if name in wanted))
+        try:
+            return _uploads_in(copy.state), _key_of(copy)
+        except sqlite3.Error:
+            return [], _key_of(copy)
+
+
+def _key_of(home: Home) -> bytes:
+    try:
+        return home.node_key.read_bytes()
+    except OSError:
+        return b""
+
+
+def _uploads_in(copy_of_state: Path) -> list[UploadRecord]:
+    with closing(sqlite3.connect(copy_of_state)) as database:
+        return [UploadRecord(*row) for row in database.execute(LISTED_UPLOADS)]
+
+
+class _Writer:
+    """One attempt to copy a home into an open tar file."""
+
+    def __init__(
+        self, home: Home, archive: tarfile.TarFile, progress: ShowProgress, *, packages_only: bool
+    ) -> None:
+        self._home = home
+        self._archive = archive
+        self._progress = progress
+        self._packages_only = packages_only
+        self._manifest = Manifest(datetime.now(UTC).replace(microsecond=0), {})
+        self._total = self._done = 0
+
+    def write(self, lost: list[LostUpload], *, may_start_again: bool) -> Manifest:
+        """Add all files but the `lost` uploads, and the manifest. Raises _HomeChanged."""
+        names = self._names()
+        for name in names:
+            with suppress(OSError):
+                self._total += (self._home.root / name).stat().st_size
+        uploads = self._add_state() if self._home.has_state() else []
+        for name in names:
+            if name.endswith(DATABASES):
+                self._add_cache_database(name)
+        lost_hashes = {loss.sha256 for loss in lost}
+        self._manifest.lost_uploads.extend(lost)
+        self._add_uploads([each for each in uploads if each.sha256 not in lost_hashes])
+        # The cache may have a second copy of an upload.
+        uploaded = {upload.sha256 for upload in uploads}
+        # Listed again, so that every file that the copied databases refer to is included.
+        for name in self._names():
+            if not name.endswith(DATABASES) and hash_in_path(name) not in uploaded:
+                self._add_file(name, may_start_again=may_start_again)
+        content = self._manifest.encode()
+        self._archive.addfile(self._header(MANIFEST, len(content)), io.BytesIO(content))
+        return self._manifest
+
+    def _add_state(self) -> list[UploadRecord]:
+        """Add `state.db`, and return the uploads that this copy of it lists."""
+        with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
+            copy = Path(folder, "copy")
+            try:
+                databases.snapshot(self._home.state, copy)
+                if self._packages_only:
+                    with closing(sqlite3.connect(copy)) as database:
+                        database.executescript("DELETE FROM tokens; VACUUM;")
+                uploads = _uploads_in(copy)
+            except sqlite3.Error as error:
+                raise from_sqlite(error, self._home.state) from None
+            with copy.open("rb") as content:
+                self._add(Home.state.as_posix(), content, digest_of(content))
+        return uploads
+
+    def _add_cache_database(self, name: str) -> None:
+        with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
+            copy = Path(folder, "copy")
+            try:
+                databases.snapshot(self._home.root / name, copy)
+                databases.check_integrity(copy)
+            except sqlite3.Error as error:
+                if databases.is_full(error, copy):
+                    raise from_sqlite(error, copy) from None
+                self._manifest.left_out.append(name)
+                return
+            with copy.open("rb") as content:
+                self._add(name, content, digest_of(content))
+
+    def _add_uploads(self, uploads: list[UploadRecord]) -> None:
+        """Add uploads from wherever they are, which may be a bucket."""
+        if not uploads:
+            return
+        self._total += sum(upload.size for upload in uploads)
+        # An upload that has just been deleted is in the cache now.
+        archives = open_uploads(self._home.root).with_cache()
+        for filename, sha256, size, _ in uploads:
+            if (stored := archives.find(sha256, filename)) is None:
+                raise _HomeChanged
+            name = (Home.whole_uploads / sha256[:2] / sha256 / filename).as_posix()
+            try:
+                with stored.open() as content:
+                    self._add(name, content, FileDigest(size, sha256), stored.modified)
+            except FileNotFoundError:
+                raise _HomeChanged from None
+
+    def _add_file(self, name: str, *, may_start_again: bool) -> None:
+        with ExitStack() as opened:
+            # It is read once before it is added, because a member cannot be taken back.
+            try:
+                content = opened.enter_context(open_shared(self._home.root / name))
+                digest = digest_of(content)
+            except FileNotFoundError:
+                # Compaction has moved its blocks to a pack that the copied index does not know.
+                if _is_below(name, [Home.packs]) and may_start_again:
+                    raise _HomeChanged from None
+                return
+            except OSError as error:
+                self._leave_out(name, error)
+                return
+            if hash_in_path(name) in {None, digest.sha256}:
+                self._add(name, content, digest, os.fstat(content.fileno()).st_mtime)
+            else:
+                self._manifest.left_out.append(name)
+
+    def _leave_out(self, name: str, error: OSError) -> None:
+        """Note an unreadable file or folder. Raises BackupFailed unless it is disposable."""
+        if not _is_below(name, DISPOSABLE):
+            raise BackupFailed(f"cannot read {self._home.root / name}: {error.strerror}") from None
+        if name not in self._manifest.left_out:
+            self._manifest.left_out.append(name)
+
+    def _add(
+        self, name: str, content: IO[bytes], digest: FileDigest, modified: float | None = None
+    ) -> None:
+        def report(count: int) -> None:
+            self._done += count
+            self._progress(max(self._total, self._done), self._done, Path(name).name)
+
+        content.seek(0)
+        self._archive.addfile(self._header(name, digest.size, modified), _Counted(content, report))
+        self._manifest.files[name] = digest
+
+    def _header(self, name: str, size: int, modified: float | None = None) -> tarfile.TarInfo:
+        header = tarfile.TarInfo(name)
+        header.size = size
+        header.mode = 0o600
+        header.mtime = int(modified or self._manifest.created.timestamp())
+        # If root takes a file out with tar, the node's user must be able to read it.
+        owner = self._home.root.stat()
+        header.uid = owner.st_uid
+        header.gid = owner.st_gid
+        return header
+
+    def _names(self) -> list[str]:
+        """Return the files to copy besides the state and the uploads; sorted."""
+        return sorted(self._walk(Path(), ()))
+
+    def _walk(self, folder: Path, above: tuple[Path, ...]) -> Iterator[str]:
+        """Yield files, also behind symbolic links: a part of a home may be on another disk."""
+        real = (self._home.root / folder).resolve()
+        if any(each.is_relative_to(real) for each in above):
+            return  # a loop
+        try:
+            # Backwards, so that `archives/whole` is read before the marks of private archives.
+            # Those are written first, so each listed archive has its mark listed too.
+            for entry in sorted(real.iterdir(), reverse=True):
+                path = folder / entry.name
+                if _is_excluded(path) or (self._packages_only and not _is_below(path, PACKAGES)):
+                    continue
+                if entry.is_dir():
+                    yield from self._walk(path, (*above, real))
+                elif entry.is_file():
+                    yield path.as_posix()
+        except FileNotFoundError:
+            pass  # The node has removed it.
+        except OSError as error:
+            self._leave_out(folder.as_posix(), error)
+
+
+class _Counted:
+    """A file that reports how much is read, because tarfile copies a member in one call."""
+
+    def __init__(self, file: IO[bytes], report: Callable[[int], None]) -> None:
+        self._file = file
+        self._report = report
+
+    def read(self, size: int = -1, /) -> bytes:
+        data = self._file.read(size)
+        self._report(len(data))
+        return data
+
+
+def _is_below(name: str | Path, parts: Iterable[Path]) -> bool:
+    return any(map(Path(name).is_relative_to, parts))
+
+
+def _is_excluded(path: Path) -> bool:
+    """Return whether a file or folder of a home is not copied as it is."""
+    if hash_in_path(str(path)):
+        return False  # A package may have any name.
+    is_added_apart = path in {Home.state, Home.whole_uploads}
+    is_log_of_database = path.name.endswith(("-wal", "-shm", "-journal"))
+    is_old_database = ".damaged" in path.name or ".format-" in path.name
+    is_of_this_machine = belongs_to_process(path) or path.name == "lost+found"
+    return (
+        path in LEFT_OUT
+        or is_added_apart
+        or is_log_of_database
+        or is_old_database
+        or is_of_this_machine
+    )

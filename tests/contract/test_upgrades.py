@@ -1,0 +1,111 @@
+"""A home and a backup of each format of `state.db` work with this release.
+
+Each folder `format-N` was written by `make_home.py`, with the code that had that format.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shutil
+import sqlite3
+import tarfile
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from tests.contract.make_home import HERE, fetch, upload
+from tests.contract.test_old_homes import check_state
+from tests.features.peers.processes import rid
+from tests.node.nodes import dpip, node
+from tests.simple.fixture_index import wheel
+
+from dpip.base.unpack import unpack_tar
+from dpip.home import OLDEST_STATE_FORMAT
+from dpip.store.backup import backup, restore
+from dpip.store.state import State
+from dpip.store.state_schema import FORMAT, MIGRATIONS
+
+FORMATS = range(OLDEST_STATE_FORMAT, FORMAT.version + 1)
+
+
+def old_home(number: int, home: Path) -> Path:
+    with tarfile.open(HERE / f"format-{number}" / "home.tar.gz") as archive:
+        unpack_tar(archive, home)
+    return home
+
+
+def old_backup(number: int, home: Path) -> None:
+    restore(HERE / f"format-{number}" / "backup.tar.gz", home)
+
+
+def new_backup_of_old_home(number: int, home: Path) -> None:
+    backup(old_home(number, home.with_name("old")), home.with_name("backup.tar"))
+    restore(home.with_name("backup.tar"), home)
+
+
+def dump(path: Path) -> list[str]:
+    with closing(sqlite3.connect(path)) as database:
+        return [str(database.execute("PRAGMA user_version").fetchone()), *database.iterdump()]
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("make", [old_home, old_backup, new_backup_of_old_home])
+@pytest.mark.parametrize("number", FORMATS)
+def test_nothing_is_lost(tmp_path: Path, number: int, make: Callable[[int, Path], object]) -> None:
+    home = tmp_path / "home"
+    make(number, home)
+    facts = json.loads((HERE / f"format-{number}" / "facts.json").read_text())
+    check_state(home, facts)
+    # Before any node of this release has run, the uploads may still be in the cache.
+    assert dpip("store", "gc", "--cache", "--grace", "0", "--home", str(home)).returncode == 0
+    with node(home, "--offline") as running:
+        running.run_tasks("check of the home")
+        assert rid(running.url) == facts["rid"]
+    for folder in ("archives", "blocks"):
+        shutil.rmtree(home / folder)
+    (home / "cache.db").unlink()
+    with node(home, "--offline") as running:
+        assert hashlib.sha256(fetch(running.url, "acme-tool")).hexdigest() == facts["newer_private"]
+        upload(running.url, facts["token"], wheel("acme-tool", "3.0"))
+    assert dpip("store", "verify", "--home", str(home)).stdout.endswith(": no errors\n")
+
+
+@pytest.mark.parametrize("number", FORMATS)
+def test_an_upgraded_home_has_the_tables_of_a_new_one(tmp_path: Path, number: int) -> None:
+    """This also fails if a table changes without a new format."""
+    schemas = []
+    for home in (old_home(number, tmp_path / "old"), tmp_path / "new"):
+        with closing(State(home)) as state:
+            schemas.append(state.read("SELECT sql FROM sqlite_master ORDER BY name"))
+    assert schemas[0] == schemas[1]
+
+
+@pytest.mark.parametrize("number", FORMATS[:-1])
+def test_commands_at_the_same_time_migrate_once_and_keep_a_copy(
+    tmp_path: Path, number: int
+) -> None:
+    before = dump(old_home(number, tmp_path) / "state.db")
+    with ThreadPoolExecutor(4) as threads:
+        for state in threads.map(State, [tmp_path] * 4):
+            state.close()
+    assert dump(tmp_path / f"state.format-{number}.db") == before != dump(tmp_path / "state.db")
+
+
+def test_an_interrupted_migration_changes_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    before = dump(old_home(FORMATS[0], tmp_path) / "state.db")
+    last = MIGRATIONS[FORMAT.version]
+    with monkeypatch.context() as patched:
+        patched.setitem(MIGRATIONS, FORMAT.version, replace(last, then=(*last.then, interrupt)))
+        with pytest.raises(KeyboardInterrupt):
+            State(tmp_path)
+    assert dump(tmp_path / "state.db") == before
+    State(tmp_path).close()
