@@ -22,6 +22,7 @@ from dpip.base import output
 from dpip.base.errors import DpipError
 from dpip.base.unpack import unpack_tar
 from dpip.home import Home, belongs_to_process, from_os
+from dpip.store.restores import note_restore
 from dpip.store.sqlite import from_sqlite
 from dpip.store.state import State
 
@@ -110,6 +111,9 @@ def restore(
                 members = [member for member in archive if member.isfile()]
                 file.on_read = partial(_report, progress, source.stat().st_size, 0, source.name)
                 unpack_tar(archive, into, members)
+            if Home(into).has_state():
+                with closing(State(into)) as state:
+                    note_restore(state, None)
             if home.exists():
                 home.rmdir()
             into.rename(home)

@@ -44,6 +44,11 @@ CREATE INDEX upload_log_by_file ON upload_log (filename);
 
 _FORMAT_4 = """
 CREATE INDEX uploads_by_hash ON uploads (sha256);
+CREATE TABLE team_recovery (
+  id INTEGER PRIMARY KEY, is_waiting INTEGER NOT NULL, backup_created DOUBLE PRECISION,
+  resumed_at DOUBLE PRECISION NOT NULL, lost_cooldown DOUBLE PRECISION NOT NULL
+);
+INSERT INTO team_recovery (id, is_waiting, resumed_at, lost_cooldown) VALUES (1, 0, 0, 0);
 """
 
 MIGRATIONS = {4: Migration(_FORMAT_4)}
