@@ -39,9 +39,11 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
         path.relative_to(again).as_posix() for path in again.rglob("*") if path.is_file()
     )
     assert found == [
+        ".gitignore",
         "archives/whole/ab/c/f.whl",
         "config.toml",
         "keys/self.pem",
+        "machine.lock",
         "state.created",
         "state.db",
     ]

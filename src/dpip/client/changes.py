@@ -16,6 +16,7 @@ from dpip.client.ipc.admin import Admin
 from dpip.home import Home
 from dpip.simple.routing import (
     DEFAULT_SOURCE,
+    PRIVATE,
     Routes,
     is_of_team,
     normalize_route,
@@ -60,7 +61,7 @@ def user_name() -> str:
         return "the owner"
 
 
-def set_route(databases: Databases, pattern: str, source: str) -> bool:
+def set_route(databases: Databases, pattern: str, source: str, user: str = "") -> bool:
     """Set the source of a project name or `prefix*`; return whether it had another before.
 
     Raises UsageError, also if the route would have no effect.
@@ -74,12 +75,13 @@ def set_route(databases: Databases, pattern: str, source: str) -> bool:
         )
     if state.routing_table().get(pattern) == source:
         return False
-    _check_not_uploaded(databases, pattern)
-    state.set_route(pattern, source)
+    if source != PRIVATE:
+        _check_not_uploaded(databases, pattern)
+    state.set_route(pattern, source, user)
     return True
 
 
-def remove_route(databases: Databases, pattern: str) -> None:
+def remove_route(databases: Databases, pattern: str, user: str = "") -> None:
     """Remove a route. Raises UsageError, also if that would have no effect."""
     pattern, _ = normalize_route(pattern, DEFAULT_SOURCE)
     _check_not_uploaded(databases, pattern)
@@ -87,11 +89,11 @@ def remove_route(databases: Databases, pattern: str) -> None:
         raise UsageError(
             f"this home has no route for {pattern}", hint="see `dpip rules route list`"
         )
-    databases.state.remove_route(pattern)
+    databases.state.remove_route(pattern, user)
 
 
 def _check_not_uploaded(databases: Databases, name: str) -> None:
-    """Raise UsageError if a name has uploads: only a logged step changes where it comes from."""
+    """Raise UsageError if a name has uploads: only `extend` and `give-back` deal with those."""
     state = databases.state
     hint = f"to have only upstream's files again, run `dpip private give-back {name}`"
     if name in state.uploaded_names():

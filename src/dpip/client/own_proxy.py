@@ -87,6 +87,8 @@ class HomeNode:
             if source == PRIVATE:
                 return self.index_url
         if source == TEAM:
+            if not self.settings.team:
+                return self.index_url  # the setting is lost, and the node serves what it has stored
             team = Invitation.parse(self.settings.team)
             return (
                 team.private_url if index_root(file.index) == team.private_url else team.index_url

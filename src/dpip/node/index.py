@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import index_root, location_of
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.files.restricted_files import PrivateFiles
-from dpip.simple.routing import DEFAULT_SOURCE, Routes
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, project_of
 from dpip.store.routing_table import RoutingTable
 
 if TYPE_CHECKING:
@@ -198,6 +198,9 @@ class Index:
         page that links there must not be followed with these credentials.
         """
         source = self.routes().source_of(project)
+        if self.routes().source_of(project_of(project)) == TEAM:
+            # The team may have undone an extension, whose page of uploads is still stored here.
+            source = TEAM
         named = self.named_sources.get(source)
         own = self.routed_index(source) if named is None else named.files
         return own or self.upstream_files

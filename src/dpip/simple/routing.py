@@ -186,10 +186,11 @@ def shown_routes(table: Mapping[str, str]) -> dict[str, str]:
 
 def is_of_team(pattern: str, team: Routes) -> bool:
     """Return whether the routes of a team take all the names that a normalized pattern covers."""
-    return _source_of_pattern(team, pattern) == TEAM
+    return source_of_pattern(team, pattern) == TEAM
 
 
-def _source_of_pattern(routes: Routes, pattern: str) -> str:
+def source_of_pattern(routes: Routes, pattern: str) -> str:
+    """Return the source of the names below a normalized pattern that have no closer route."""
     if pattern == _ANY:
         return routes.default
     if not pattern.endswith(_ANY):
@@ -207,6 +208,6 @@ def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str
         # The team's exceptions are from its own names only: they make none of the owner's public.
         if team[pattern] == TEAM or pattern == _ANY:
             return team[pattern]
-        return _source_of_pattern(own_routes, pattern)
+        return source_of_pattern(own_routes, pattern)
 
     return {pattern: source(pattern) for pattern in team} | kept

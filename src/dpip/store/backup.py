@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base import output
-from dpip.base.errors import DpipError
+from dpip.base.errors import DpipError, HomeTooOld
 from dpip.base.unpack import unpack_tar
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.store.restores import note_restore
@@ -112,7 +112,7 @@ def restore(
                 file.on_read = partial(_report, progress, source.stat().st_size, 0, source.name)
                 unpack_tar(archive, into, members)
             if Home(into).has_state():
-                with closing(State(into)) as state:
+                with suppress(HomeTooOld), closing(State(into)) as state:
                     note_restore(state, None)
             if home.exists():
                 home.rmdir()

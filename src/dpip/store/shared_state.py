@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-_PASSED_ON = ("rulings", "routes")
+_PASSED_ON = ("rulings", "routes", "owner_log")
 """The tables that a guest may change. Their rows need nothing else, and have keys."""
-_OF_EACH_NODE = ("teams", "own_rules")
+_OF_EACH_NODE = ("teams", "own_rules", "known_serials")
 """The tables that each node writes for itself."""
 _Row = tuple[Any, ...]
 _Change = dict[str, tuple[list[_Row], list[_Row]]]

@@ -24,8 +24,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import DpipError
 from dpip.home import Home, disk_errors, prepare, protect
-from dpip.simple.routing import PRIVATE, add_team_routes, project_of
-from dpip.store import disk_reserve, shared_state
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of, uploads_of
+from dpip.store import disk_reserve, owner_log, shared_state
+from dpip.store.owner_log import Step
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 from dpip.store.state_schema import FORMAT
 
@@ -137,18 +138,44 @@ class State:
         """Return the routes that the owner has set: project name or `prefix*` to source."""
         return dict(self.read("SELECT pattern, source FROM routes ORDER BY pattern"))
 
-    def set_route(self, pattern: str, source: str) -> None:
-        """Set the source of a project name or `prefix*`."""
-        self.write("REPLACE INTO routes VALUES (?,?)", pattern, source)
+    def set_route(self, pattern: str, source: str, user: str = "") -> None:
+        """Set the source of a project name or `prefix*`, and log that.
 
-    def remove_route(self, pattern: str) -> None:
-        """Remove a route."""
-        self.write("DELETE FROM routes WHERE pattern=?", pattern)
+        An extended project that becomes private ceases to be extended, and keeps its uploads.
+        """
+        with self.transaction() as database:
+            if source == PRIVATE:
+                page = uploads_of(pattern)
+                if database.execute("DELETE FROM routes WHERE pattern=?", (page,)).rowcount:
+                    statement = "UPDATE uploads SET project=? WHERE project=?"
+                    database.execute(statement, (pattern, page))
+            database.execute("REPLACE INTO routes VALUES (?,?)", (pattern, source))
+            step = Step.UNROUTE if source == DEFAULT_SOURCE else Step.ROUTE
+            # The URL of an index may hold a token, and the log outlives the route.
+            shown = "another index" if "://" in source else source
+            owner_log.add(database, step, pattern, user, f"routed to {shown}")
+
+    def remove_route(self, pattern: str, user: str = "") -> None:
+        """Remove a route, and log that."""
+        step = Step.ROUTE if self.routes().get(pattern) == DEFAULT_SOURCE else Step.UNROUTE
+        with self.transaction() as database:
+            database.execute("DELETE FROM routes WHERE pattern=?", (pattern,))
+            owner_log.add(database, step, pattern, user, "route removed")
+
+    def logged(self, *steps: Step) -> list[owner_log.Entry]:
+        """Return the entries of the owner's log about some kinds of steps, oldest first."""
+        marks = ",".join("?" * len(steps))
+        query = f"SELECT at, step, subject, author, detail FROM owner_log WHERE step IN ({marks})"
+        return [owner_log.Entry(*row) for row in self.read(f"{query} ORDER BY at", *steps)]
 
     def routing_table(self) -> dict[str, str]:
         """Return all routes in force: the team's, then uploads, then the owner's."""
         table, of_team = self._own_table(), self.team_routes()
         return add_team_routes(table, of_team) if of_team else table
+
+    def has_team(self) -> bool:
+        """Return whether the rules of a team hold in this home."""
+        return bool(self.read("SELECT 1 FROM teams WHERE is_joined=1"))
 
     def team_routes(self) -> dict[str, str]:
         """Return the routes of the team that the home has joined, if any."""

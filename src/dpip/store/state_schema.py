@@ -49,6 +49,13 @@ CREATE TABLE team_recovery (
   resumed_at DOUBLE PRECISION NOT NULL, lost_cooldown DOUBLE PRECISION NOT NULL
 );
 INSERT INTO team_recovery (id, is_waiting, resumed_at, lost_cooldown) VALUES (1, 0, 0, 0);
+CREATE TABLE lost_changes (description TEXT PRIMARY KEY, is_taken_back INTEGER NOT NULL);
+CREATE TABLE known_serials (highest BIGINT PRIMARY KEY, lowest BIGINT NOT NULL);
+INSERT INTO known_serials (highest, lowest) SELECT serial, 0 FROM own_rules;
+CREATE TABLE owner_log (
+  at DOUBLE PRECISION NOT NULL, step TEXT NOT NULL, subject TEXT NOT NULL, author TEXT NOT NULL,
+  detail TEXT NOT NULL, PRIMARY KEY (step, subject, at)
+);
 """
 
 MIGRATIONS = {4: Migration(_FORMAT_4)}

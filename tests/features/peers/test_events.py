@@ -277,9 +277,10 @@ def assert_only_for_readers(office: AnyNode, secret: str) -> None:
 
 @pytest.mark.parametrize("version", ["1.0+acme1", "1.7"])
 def test_the_block_of_an_upload_to_a_public_project_is_private(
-    office: AnyNode, version: str
+    office: AnyNode, index: FixtureIndex, version: str
 ) -> None:
     rid(office.url)
+    index.add("lamp", wheel("lamp", "1.0"))
     command(office, "private", "extend", "lamp")
     upload(office, "lamp", version)
     command(office, "block", f"lamp=={version}", "--why", "has our password")
@@ -335,11 +336,15 @@ def test_why_a_private_block_was_lifted_is_private(office: AnyNode, was_lifted: 
         assert any("unblock" in answer for answer in answers(peer, office, [public]))
 
 
-def test_a_release_is_new_once_and_forgotten_when_deleted(office: AnyNode) -> None:
+def test_a_release_is_new_once_and_forgotten_when_deleted(
+    office: AnyNode, index: FixtureIndex
+) -> None:
     with subscriber(office, "reader", new_token(office)) as reader:
         upload(office, "acme-tool", "1.0")
         until(lambda: "orn:pypi.private:acme-tool/1.0" in stored(office))
+        index.add("acme-tool")
         command(office, "private", "extend", "acme-tool")
+        del index.projects["acme-tool"]  # its page would be public news of the same name
         upload(office, "acme-tool", "1.0+patch")
         until(lambda: "orn:pypi.private:acme-tool/1.0+patch" in stored(office))
         command(office, "private", "give-back", "acme-tool", "--delete")

@@ -6,8 +6,10 @@ import asyncio
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
+from tests.features.guard.records import command
 from tests.features.team.office import BAD, GOOD, JSON, Member, Office, dpip, in_office
 from tests.node import nodes
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
@@ -120,7 +122,7 @@ async def test_a_name_that_was_taken_is_extended_and_then_given_back(office: Off
     with pytest.raises(UploadForbidden, match="routed to upstream"):
         await upload(office, PATCH)
     log = PrivatePackages(office.server.stored.state).log("demo")
-    assert [each.action for each in log] == ["upload", "extend", "delete", "give-back"]
+    assert [each.action for each in log] == ["route", "upload", "extend", "delete", "give-back"]
 
 
 @in_office(cooldown="7d")
@@ -231,3 +233,67 @@ def test_a_migration_can_be_undone(tmp_path: Path) -> None:
         assert "already comes from upstream" in run("private give-back acme-tool", 2)
         assert json.loads(run("rules route list --json"))["acme-tool"] == "upstream"
         assert "give-back  acme-tool" in run("private log acme-tool")
+
+
+@in_office()
+async def test_only_a_name_that_upstream_has_can_be_extended(office: Office) -> None:
+    await upload(office, TOOL)
+    code, output = await dpip(office, "server", "private", "extend", "acme-tool")
+    assert (code, "upstream has no project" in output) == (2, True), output
+    with patch("dpip.features.private.public_names.listed_by", return_value=None):
+        code, output = await dpip(office, "server", "private", "extend", "acme-tool")
+        assert (code, "cannot check" in output) == (2, True), output
+        # Without a list, the page of a name that is public anyway will do.
+        assert (await dpip(office, "server", "private", "extend", "unknown"))[0] == 2
+        assert (await dpip(office, "server", "private", "extend", "demo"))[0] == 0
+    assert office.server.stored.routes().source_of("acme-tool") == "private"
+    assert office.index.count("/simple/acme") == 0
+
+
+@in_office()
+async def test_an_extension_can_be_undone(office: Office) -> None:
+    alice = await office.member()
+    await change(office, "extend_project")
+    await change(office, "undo_extension")
+    assert not office.server.index.routes().extends("demo")
+    assert await (await current(alice)).versions("demo") == ["1.0", "1.1"]
+
+    await change(office, "extend_project")
+    await upload(office, PATCH)
+    with pytest.raises(UsageError, match="was public"):
+        await change(office, "undo_extension")
+    assert (await dpip(office, "server", "rules", "route", "set", "demo", "private"))[0] == 0
+    office.server.index.routes.reload()
+    assert await (await current(alice)).versions("demo") == ["1.0+acme1"]
+
+    await change(office, "extend_project")
+    assert await (await current(alice)).versions("demo") == ["1.0", "1.1", "1.0+acme1"]
+    await change(office, "undo_extension")
+    assert await (await current(alice)).versions("demo") == ["1.0+acme1"]
+    assert await alice.download(PATCH) == (200, PATCH.content)
+
+
+def test_every_change_of_a_route_is_logged_without_its_url(tmp_path: Path) -> None:
+    command(tmp_path, "rules", "route", "set", "acme-*", "https://company.example/s3cret/")
+    command(tmp_path, "rules", "route", "set", "acme-open", "upstream")
+    command(tmp_path, "rules", "route", "set", "other", "private")
+    command(tmp_path, "rules", "route", "remove", "acme-*")
+    entries = command(tmp_path, "private", "log", "acme-open", "--json")
+    assert [(entry["filename"], entry["reason"]) for entry in entries] == [
+        ("acme-*", "routed to another index"),
+        ("acme-open", "routed to upstream"),
+        ("acme-*", "route removed"),
+    ]
+    assert all(entry["user"] for entry in entries)
+
+
+@pytest.mark.process
+def test_pip_installs_an_extended_project_whose_index_has_no_metadata_files(tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with FixtureIndex() as index, nodes.node(home, PIP_INDEX_URL=index.url):
+        index.switches.metadata = False
+        index.add("demo", GOOD)
+        command(home, "private", "extend", "demo")
+        words = "install", "--target", str(tmp_path / "target"), "demo==1.0"
+        done = nodes.dpip(*words, DPIP_HOME=str(home), PIP_INDEX_URL=index.url)
+        assert done.returncode == 0, done.stderr

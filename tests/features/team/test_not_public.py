@@ -20,6 +20,7 @@ from dpip.features.peers.access import PeerAccess
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published.commands import snapshot
 from dpip.features.published.kubo import _PublicContent
+from dpip.features.team.stored_rules import leave_team
 from dpip.settings import Settings
 from dpip.simple.page import Freshness, PageRequest
 
@@ -47,6 +48,7 @@ async def test_the_files_of_a_team_stay_private_after_leaving_it(office: Office)
         await alice.versions(name)
         assert await alice.download(archive) == (200, archive.content)
 
+    leave_team(alice.node.stored, "alice")
     alone = office.node("alice", private_readers=())
     assert not alone.index.is_private("acme-tool")
     # The page that the team's node has sent is gone, and peers get only listed files.

@@ -93,7 +93,9 @@ class GuardPolicy:
     @property
     def has_blocks(self) -> bool:
         """Whether rulings, feeds or a team may block a release."""
-        return bool(self._settings.osv_feeds or self._settings.team or self.blocks)
+        return bool(
+            self._settings.osv_feeds or self._settings.team or self.team_serial or self.blocks
+        )
 
     @property
     def longest_cooldown(self) -> float:
@@ -118,6 +120,10 @@ class GuardPolicy:
         """A value that changes whenever these records may have changed."""
         return self.advisories.version, self.team_serial
 
+    def trusts(self, issuer: str) -> bool:
+        """Return whether an issuer is the owner or a trusted node."""
+        return key_hash(issuer) in self._issuers
+
     def add(self, ruling: Ruling) -> None:
         """Store a ruling of another node, and apply it."""
         self._stored.even_if_full(lambda: self.log.add(ruling))
@@ -134,7 +140,7 @@ class GuardPolicy:
                 return
             if serial != self.team_serial:
                 self.team, self.team_serial = team_rules(self._stored), serial
-            own = [r for r in self.log.latest() if key_hash(r.issuer) in self._issuers]
+            own = [r for r in self.log.latest() if self.trusts(r.issuer)]
             self._use([*own, *map(_from_team, self.team.rulings)])
             for ruling in self.log.entries(self._position):
                 log.warning("%s", describe(ruling))

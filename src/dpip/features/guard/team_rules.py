@@ -6,6 +6,13 @@ from dpip.features.guard.osv import Advisory
 from dpip.features.guard.rules import Ruling
 
 
+class SignedReceipt(msgspec.Struct, frozen=True):
+    """What a member returns to a server that has lost rules. See `features/team/receipts.py`."""
+
+    packed: bytes
+    signature: str
+
+
 class TeamRules(msgspec.Struct, frozen=True):
     """`routes` has the sources TEAM and DEFAULT_SOURCE only: the URLs of indexes may be secret.
 
@@ -20,6 +27,7 @@ class TeamRules(msgspec.Struct, frozen=True):
     cooldown_exceptions: tuple[str, ...] = ()
     malicious: dict[str, list[Advisory]] = {}
     public_hosts: tuple[str, ...] = ()
+    receipt: SignedReceipt | None = None
 
 
 encode_rules = msgspec.json.Encoder(order="deterministic").encode

@@ -29,7 +29,7 @@ def add_token(
     return {**asdict(token), "secret": secret}
 
 
-def remove_token(databases: Databases, name_or_id: str) -> None:
+def remove_token(databases: Databases, name_or_id: str, user: str = "") -> None:
     """Revoke a token. Raises NoSuchToken, and UsageError if several tokens have the name."""
     tokens = PrivatePackages(databases.state).tokens()
     found = [each.id for each in tokens if each.id == name_or_id]
@@ -39,7 +39,7 @@ def remove_token(databases: Databases, name_or_id: str) -> None:
     if len(found) > 1:
         hint = f"give the ID of one: {', '.join(found)}; see `dpip private token list`"
         raise UsageError(f"{len(found)} tokens have the name {name_or_id!r}", hint=hint)
-    PrivatePackages(databases.state).drop_token(found[0])
+    PrivatePackages(databases.state).drop_token(found[0], user)
 
 
 def add_upload(databases: Databases, path: str, project: str, filename: str, sha256: str) -> str:
@@ -67,27 +67,51 @@ def delete_upload(databases: Databases, filename: str, user: str) -> str:
 def extend_project(databases: Databases, project: str, user: str) -> str:
     """Let uploads stand beside upstream's files; return their page, or "" if they do already.
 
+    The caller has checked that upstream has the name. Raises UsageError.
+    """
+    routes = databases.routes()
+    name = own_name(routes, project)
+    if routes.extends(name):
+        return ""
+    is_public = routes.source_of(name) == DEFAULT_SOURCE
+    PrivatePackages(databases.state).extend(name, user, is_public=is_public)
+    return uploads_of(name)
+
+
+def undo_extension(databases: Databases, project: str, user: str) -> str:
+    """Make an extended project private or public, as it was before; return the page of its uploads.
+
     Raises UsageError.
     """
     routes = databases.routes()
-    name = _own_name(routes, project)
-    if routes.extends(name):
-        return ""
-    PrivatePackages(databases.state).extend(name, user)
+    name = own_name(routes, project)
+    if not routes.extends(name):
+        raise UsageError(f"{name} is not extended", hint="see `dpip rules route list`")
+    private = PrivatePackages(databases.state)
+    if not private.was_public(name):
+        databases.state.set_route(name, PRIVATE, user)
+        return name
+    if (page := private.project(uploads_of(name))) and page.files:
+        raise UsageError(
+            f"{name} was public, and now has uploaded files, such as {page.files[0].filename}",
+            hint=f"delete them with `dpip private give-back {name} --delete`, or serve only them"
+            f" with `dpip rules route set {name} private`",
+        )
+    private.give_back(name, user, delete=False)
     return uploads_of(name)
 
 
 def give_back_project(databases: Databases, project: str, user: str, delete: bool) -> str:
     """Let upstream alone have a name; return the page of its former uploads. Raises UsageError."""
     routes = databases.routes()
-    name = _own_name(routes, project)
+    name = own_name(routes, project)
     if routes.source_of(name) == DEFAULT_SOURCE and not routes.extends(name):
         raise UsageError(f"{name} already comes from upstream alone", hint="check the name")
     PrivatePackages(databases.state).give_back(name, user, delete=delete)
     return uploads_of(name)
 
 
-def _own_name(routes: Routes, project: str) -> str:
+def own_name(routes: Routes, project: str) -> str:
     """Return a normalized name. Raises UsageError if it belongs to the team or another index."""
     if not is_valid_name(project):
         raise UsageError(f"{project!r} is not the name of a project")

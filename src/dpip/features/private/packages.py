@@ -26,8 +26,10 @@ from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.names import normalize
 from dpip.simple.page import Validators
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, uploads_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes, uploads_of
 from dpip.simple.upload import FileExists, TokenPermissions
+from dpip.store import owner_log
+from dpip.store.owner_log import Step
 
 if TYPE_CHECKING:
     import sqlite3
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
 
 TOKEN_PREFIX = "dpip-"
 """Lets secret scanners recognize tokens."""
+_WAS_PUBLIC = "was public"
 
 
 class NoSuchToken(DpipError):
@@ -80,7 +83,7 @@ class ImportedFile:
 class LogEntry:
     """Who did what to a file: "upload", "import", "yank", "unyank" or "delete".
 
-    For "extend" and "give-back", `filename` is the name of a project.
+    For a `Step` of the owner, such as "give-back", `filename` is the subject of that step.
 
     `user` is the name of a token for uploads, else a user of the node's machine. The `reason` of an
     import is its source, and that of an upload a warning.
@@ -185,10 +188,14 @@ class PrivatePackages:
             for id_, name, projects, *times in rows
         ]
 
-    def drop_token(self, token_id: str) -> None:
-        """Revoke a token. Raises NoSuchToken."""
-        if not self._state.write("DELETE FROM tokens WHERE id=?", token_id):
-            raise NoSuchToken(f"no token with ID {token_id!r}")
+    def drop_token(self, token_id: str, user: str = "") -> None:
+        """Revoke a token, and log that. Raises NoSuchToken."""
+        with self._state.transaction() as database:
+            row = database.execute("SELECT name FROM tokens WHERE id=?", (token_id,)).fetchone()
+            if row is None:
+                raise NoSuchToken(f"no token with ID {token_id!r}")
+            database.execute("DELETE FROM tokens WHERE id=?", (token_id,))
+            owner_log.add(database, Step.REVOKE, token_id, user, row[0])
 
     def grant(self, secret: str) -> TokenPermissions | None:
         """Return the permissions of a token's secret, or None if it is invalid.
@@ -247,11 +254,18 @@ class PrivatePackages:
 
     # Names
 
-    def extend(self, project: str, user: str) -> None:
+    def extend(self, project: str, user: str, *, is_public: bool) -> None:
         """Let a project come from upstream, with its uploads beside upstream's files."""
         with self._state.transaction() as database:
-            _hand_over(database, project, "extend", user)
+            _hand_over(database, project)
+            detail = _WAS_PUBLIC if is_public else "was private"
+            owner_log.add(database, Step.EXTEND, project, user, detail)
             database.execute("REPLACE INTO routes VALUES (?,?)", (uploads_of(project), PRIVATE))
+
+    def was_public(self, project: str) -> bool:
+        """Return whether the log says that a project was public when it was last extended."""
+        entries = self._state.logged(Step.EXTEND)
+        return {entry.subject: entry.detail for entry in entries}.get(project) == _WAS_PUBLIC
 
     def give_back(self, project: str, user: str, *, delete: bool) -> None:
         """Let a project come from upstream alone. Raises UsageError if it has files to `delete`."""
@@ -267,7 +281,8 @@ class PrivatePackages:
             for filename in files:
                 database.execute("UPDATE uploads SET deleted=1 WHERE filename=?", (filename,))
                 _log(database, LogEntry(filename, now, "delete", user, ""))
-            _hand_over(database, project, "give-back", user)
+            _hand_over(database, project)
+            owner_log.add(database, Step.GIVE_BACK, project, user)
             database.execute("DELETE FROM routes WHERE pattern=?", (uploads_of(project),))
 
     # What is listed
@@ -277,14 +292,19 @@ class PrivatePackages:
         return {name: sha256 for sha256, name, _ in self._state.read(_RELEASED, *_pages(project))}
 
     def log(self, project: str | None = None) -> list[LogEntry]:
-        """Return who did what to the files of a normalized project, or of all; oldest first."""
+        """Return who did what to a normalized project, or the whole log; oldest first."""
         rows = self._state.read(
             "SELECT upload_log.* FROM upload_log LEFT JOIN uploads USING (filename)"
             " WHERE ? OR COALESCE(project, filename) IN (?,?) ORDER BY at, upload_log.rowid",
             project is None,
             *_pages(project or ""),
         )
-        return [LogEntry(*row) for row in rows]
+        entries = [LogEntry(*row) for row in rows]
+        for step in self._state.logged(*Step):
+            if project is None or _concerns(step, project):
+                at = format_time(datetime.fromtimestamp(step.at, UTC))
+                entries.append(LogEntry(step.subject, at, step.step, step.author, step.detail))
+        return sorted(entries, key=lambda entry: entry.at)
 
     def check_file(self, project: str, filename: str, sha256: str) -> None:
         """Raise FileExists if `add_file` would."""
@@ -352,11 +372,17 @@ class PrivatePackages:
             return str(database.execute(query, (entry.filename,)).fetchone()[0])
 
 
-def _hand_over(database: sqlite3.Connection, project: str, action: str, user: str) -> None:
-    """Make upstream the source of a name, even below a private prefix, and log that."""
+def _concerns(entry: owner_log.Entry, project: str) -> bool:
+    """Return whether a step is about a project, or about a prefix of its name."""
+    if entry.step not in {Step.ROUTE, *owner_log.MAKING_PUBLIC}:
+        return False
+    return Routes.from_patterns({entry.subject: PRIVATE}).source_of(project) == PRIVATE
+
+
+def _hand_over(database: sqlite3.Connection, project: str) -> None:
+    """Make upstream the source of a name, even below a private prefix. The caller logs that."""
     database.execute("UPDATE uploads SET project=? WHERE project=?", (uploads_of(project), project))
     database.execute("REPLACE INTO routes VALUES (?,?)", (project, DEFAULT_SOURCE))
-    _log(database, LogEntry(project, format_time(datetime.now(UTC)), action, user, ""))
 
 
 class PrivatePages:

@@ -1,4 +1,4 @@
-"""Whether upstream has a project of a name that is about to become private.
+"""Whether upstream has a project of a name that is about to become private, or extended.
 
 To ask for the page of the name would tell upstream of it, and whoever reads its logs could register
 it. So the answer comes from the list of all projects, which is the same for everybody.
@@ -6,15 +6,19 @@ it. So the answer comes from the list of all projects, which is the same for eve
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from dpip.cache.configured import ConfiguredIndex
+    from dpip.store.databases import Databases
 
 log = logging.getLogger(__name__)
 NOT_CHECKED = "upstream's list of projects is not available, so a public name may be taken"
@@ -35,6 +39,25 @@ async def listed_by(upstream: ConfiguredIndex, names: Iterable[str]) -> set[str]
         return None
     # Some proxies send an empty page in place of a list.
     return None if is_empty else found
+
+
+async def has_project(upstream: ConfiguredIndex, databases: Databases, name: str) -> bool | None:
+    """Return whether upstream has a project of a normalized name; None if that is not known."""
+    if (listed := await listed_by(upstream, [name])) is not None:
+        return name in listed
+    if (await asyncio.to_thread(databases.routes)).source_of(name) != DEFAULT_SOURCE:
+        return None
+    # Many company indexes have no list. This name is public already, so its page may be asked for.
+    try:
+        if not upstream.is_offline:
+            await upstream.fetch(name)
+            return True
+    except ProjectNotFound:
+        return False
+    except DpipError as error:
+        log.info("no page of %s: %s", name, error.message)
+    stored = await asyncio.to_thread(lambda: databases.catalog.page_record(name))
+    return True if stored and stored.source == DEFAULT_SOURCE and not stored.absent else None
 
 
 def ways_on(name: str) -> str:

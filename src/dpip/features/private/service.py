@@ -12,7 +12,7 @@ from dpip.base.handlers.requests import GET
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.private import changes
 from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages
-from dpip.features.private.public_names import listed_by
+from dpip.features.private.public_names import has_project, listed_by
 from dpip.features.private.uploads import PrivateUploads
 from dpip.node.access.policy import Access, Route
 from dpip.node.index import NamedSource
@@ -52,6 +52,7 @@ class PrivateService(Service):
         self.changes: Operations = {
             "import_project": self.import_project,
             "public_names": self.public_names,
+            "upstream_has": self.upstream_has,
             **operation(changes.add_token),
             **operation(changes.remove_token),
             # These return the name of the page that they have changed.
@@ -59,6 +60,7 @@ class PrivateService(Service):
             **operation(changes.yank_upload, then=self.uploads.refresh),
             **operation(changes.delete_upload, then=self.uploads.refresh),
             **operation(changes.extend_project, then=self.uploads.refresh),
+            **operation(changes.undo_extension, then=self.uploads.refresh),
             **operation(changes.give_back_project, then=self.uploads.refresh),
         }
 
@@ -79,6 +81,10 @@ class PrivateService(Service):
         """Yield once: those names that upstream lists, or None if its list cannot be had."""
         found = await listed_by(self._core.index.upstream, names)
         yield {"names": None if found is None else sorted(found)}
+
+    async def upstream_has(self, name: str) -> AsyncIterator[Any]:
+        """Yield once: whether upstream has a project, or None if that is not known."""
+        yield {"exists": await has_project(self._core.index.upstream, self._core.stored, name)}
 
     async def import_project(
         self, name: str, files: list[dict[str, Any]], source: str, user: str, takes_name: bool

@@ -55,6 +55,13 @@ class TeamUnreachable(TeamError):
     default_hint = "check the network or the VPN, and that the team's node runs"
 
 
+class TeamRestored(TeamError):
+    """The team's node was restored from a backup, and sends no rules until its owner says so."""
+
+    slug = "team-restored"
+    default_hint = "ask its owner to run `dpip team resume` there"
+
+
 class NotTheTeam(TeamError):
     """The answer from the address in the invitation is not signed with the team's key."""
 
@@ -143,7 +150,8 @@ class TeamClient:
         self.problem, self._proven_at = None, time.time()
         # Not a `problem`: the node has shown its key, and may well answer other questions.
         if isinstance(answer, protocol.CannotAnswer):
-            raise TeamError(f"the team's node {url} cannot answer: {answer.message}")
+            kind = TeamRestored if answer.is_restored else TeamError
+            raise kind(f"the team's node {url} cannot answer: {answer.message}")
         return answer
 
     async def await_news(self, question: protocol.AwaitNews) -> protocol.Answer | None:

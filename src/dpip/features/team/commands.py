@@ -11,14 +11,14 @@ import os
 import socket
 import sys
 import time
-from contextlib import aclosing, suppress
+from contextlib import ExitStack, aclosing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.config_lines import restore
-from dpip.base.errors import DpipError, UsageError
+from dpip.base.errors import DpipError, HomeTooOld, UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.invitation import Invitation
@@ -28,16 +28,16 @@ from dpip.cache.upstream_index import upstream_of
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
 from dpip.cli.output import print_result
-from dpip.client import control
+from dpip.client import changes, control
 from dpip.client.setup import current_uv_way, read, write
 from dpip.features.guard.guarantees import gap_lines
 from dpip.features.guard.rules import Action, short_line
 from dpip.features.private.commands import add_token, period
-from dpip.features.team.client import TeamClient, TeamError, TeamUnreachable
-from dpip.features.team.membership import keep_rules
+from dpip.features.team.client import TeamClient, TeamError, TeamRestored, TeamUnreachable
+from dpip.features.team.membership import ask_for_rules, keep_rules
 from dpip.features.team.protocol import AskRules, RulesAnswer, index_id
 from dpip.features.team.status import VARIABLE, overridden_lines, still_holding
-from dpip.features.team.stored_rules import Teams
+from dpip.features.team.stored_rules import Teams, leave_team, log_joining
 from dpip.home import Home
 from dpip.simple.routing import TEAM
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
@@ -131,6 +131,7 @@ def _join(args: argparse.Namespace) -> Result:
         rules = keep_rules(Teams(databases.state), invitation, answer, confirmed_at)
         overridden = databases.state.overridden()
     sys.stderr.writelines(f"warning: {line}\n" for line in overridden_lines(overridden))
+    changes.change(loaded.home, log_joining, url=invitation.url, user=changes.user_name())
     config.apply(loaded.home, "team", config.change(loaded.home, "team", invitation.text))
     lines = [
         f"joined:  {short_line(rules.name)} at {invitation.url}",
@@ -198,7 +199,7 @@ def _current_or_stored_rules(invitation: Invitation, loaded: Settings) -> tuple[
     """
     try:
         return asyncio.run(_ask_rules(invitation, loaded)), time.time()
-    except TeamUnreachable as error:
+    except (TeamUnreachable, TeamRestored) as error:
         if not Home(loaded.home).has_state():
             raise
         with Databases(loaded.home) as databases:
@@ -213,8 +214,13 @@ def _current_or_stored_rules(invitation: Invitation, loaded: Settings) -> tuple[
 
 
 async def _ask_rules(invitation: Invitation, loaded: Settings) -> RulesAnswer:
-    async with aclosing(TeamClient(invitation, loaded)) as client:
-        answer = await client.ask(AskRules())
+    with ExitStack() as stack:
+        teams = None
+        # A bad invitation must not create a home.
+        if Home(loaded.home).has_state():
+            teams = Teams(stack.enter_context(Databases(loaded.home)).state)
+        async with aclosing(TeamClient(invitation, loaded)) as client:
+            answer = await ask_for_rules(client, AskRules(), teams)
     if not isinstance(answer, RulesAnswer):
         raise TeamError(f"the team's node {invitation.url} has sent no rules")
     return answer
@@ -245,12 +251,20 @@ def _remove_logins(record: setup.SetupRecord) -> list[str]:
     return lines
 
 
+def _has_rules_of_team(home: Path) -> bool:
+    if Home(home).has_state():
+        with suppress(HomeTooOld), Databases(home) as databases:
+            return databases.state.has_team()
+    return False
+
+
 def _leave(_: argparse.Namespace) -> Result:
     home = settings.find_home()
     if os.environ.get(VARIABLE):
         raise UsageError(f"{VARIABLE} makes this home a member", hint="unset it first")
     # The settings are not loaded, so that an invalid invitation can be removed.
-    if not (text := settings.from_file(Home(home).config).get("team")):
+    text = settings.from_file(Home(home).config).get("team")
+    if not (text or _has_rules_of_team(home)):
         return {"url": None, "restored": []}, ["This home is not a member of a team"]
     url = "the team"
     with suppress(DpipError):
@@ -263,9 +277,9 @@ def _leave(_: argparse.Namespace) -> Result:
         record.is_for_team = False
         setup.undo(home, record, restored)
     config.apply(home, "team", config.change(home, "team", None))
+    changes.change(home, leave_team, user=changes.user_name())
     about_setup = _remove_logins(record) if has_own_setup else []
     with Databases(home) as databases:
-        Teams(databases.state).forget()
         forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
     lines = [
         f"Left {url}: its rules no longer hold, and its names may come from the public index",

@@ -26,7 +26,7 @@ import msgspec
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.base.http.public_hosts import PublicHosts
-from dpip.features.guard.rules import Subject
+from dpip.features.guard.rules import Subject, short_line
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.features.team.client import InvitationRefused, TeamError
 from dpip.features.team.protocol import (
@@ -35,8 +35,11 @@ from dpip.features.team.protocol import (
     AwaitNews,
     CopiesReport,
     CopiesWanted,
+    ReceiptWanted,
+    ReturnReceipt,
     RulesAnswer,
 )
+from dpip.features.team.receipts import dropped
 from dpip.features.team.stored_rules import KeptRules
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
 
@@ -68,6 +71,29 @@ class OlderRules(TeamError):
     default_hint = "if the team's node was restored from a backup, repeat the lost changes there"
 
 
+async def ask_for_rules(client: TeamClient, question: AskRules, teams: Teams | None) -> Answer:
+    """Ask for the rules; first return the receipt of the stored ones, if the node has lost them.
+
+    `teams` is None if the home has no state yet. Raises TeamError and the errors of `State`.
+    """
+    key = client.invitation.key
+    serial = question.known
+    if serial is None and teams and (stored := await asyncio.to_thread(teams.of, key)):
+        serial = stored[0].serial
+    if serial is None or teams is None:
+        return await client.ask(question)
+    question = msgspec.structs.replace(question, stored=serial)
+    answer = await client.ask(msgspec.structs.replace(question, offers_receipt=True))
+    if not isinstance(answer, ReceiptWanted):
+        return answer
+    stored = await asyncio.to_thread(teams.of, key)
+    if stored and (receipt := (await asyncio.to_thread(decode_rules, stored[1])).receipt):
+        # If this fails, the node does not vouch for its rules, and `keep_rules` compares them.
+        with contextlib.suppress(TeamError):
+            await client.ask(ReturnReceipt(receipt))
+    return await client.ask(question)
+
+
 def keep_rules(
     teams: Teams, invitation: Invitation, answer: RulesAnswer, confirmed_at: float
 ) -> TeamRules:
@@ -77,9 +103,16 @@ def keep_rules(
         if not Routes.from_patterns(rules.routes).sources <= {TEAM, DEFAULT_SOURCE}:
             raise UsageError("unknown source of a route")
         PublicHosts(rules.public_hosts)
+        stored = None if answer.follows_yours else teams.of(invitation.key)
+        lost = dropped(decode_rules(stored[1]), stored[0].serial, rules) if stored else []
     except (msgspec.DecodeError, UsageError) as error:
         message = f"cannot read the rules of the team's node {invitation.url}: {error}"
         raise TeamError(message, hint="update dpip") from None
+    if lost:
+        raise OlderRules(
+            f"the team's node {invitation.url} has older rules than this machine: it lacks"
+            f" {short_line(', '.join(lost))}"
+        )
     if not teams.keep(invitation.key, answer.serial, rules.routes, answer.rules, confirmed_at):
         raise OlderRules(f"the team's node {invitation.url} has older rules than this machine")
     return rules
@@ -214,9 +247,9 @@ class Membership:
         kept, now = self._stored_rules, time.time()
         answer: Answer | None = news
         # News counts only if it is newer: another question may have overtaken the open one.
-        if news is None or kept is None or news.serial <= kept.serial:
+        if news is None or kept is None or news.serial <= kept.serial or not news.follows_yours:
             question = AskRules(kept.serial if kept else None, self._machine, self._report())
-            answer = await self._client.ask(question)
+            answer = await ask_for_rules(self._client, question, self._teams)
         if isinstance(answer, RulesAnswer):
             await self._adopt(answer, now)
             self._stored_rules, self._saved_at = KeptRules(answer.serial, now), now

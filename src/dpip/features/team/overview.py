@@ -15,6 +15,7 @@ from dpip import __version__
 from dpip.base.units import counted, format_size
 from dpip.features.guard.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
 from dpip.features.team.protocol import MemberReport
+from dpip.features.team.recovery import Recovery  # noqa: TC001 - msgspec reads the type
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
@@ -26,7 +27,8 @@ class Member(msgspec.Struct, frozen=True):
     """A machine as the team's node knows it. All but the first three fields are its own word.
 
     `last_contact` is in seconds since the epoch. `is_invited` is false once its invitation has
-    expired or was revoked. The bytes are those of this month.
+    expired or was revoked. `has_current_rules` is None while the node issues no rules after a
+    restore. The bytes are those of this month.
     """
 
     invitation: str
@@ -34,7 +36,7 @@ class Member(msgspec.Struct, frozen=True):
     last_contact: float
     machine: str
     version: str
-    has_current_rules: bool
+    has_current_rules: bool | None
     saved_bytes: int
     upstream_bytes: int
 
@@ -43,6 +45,8 @@ class Member(msgspec.Struct, frozen=True):
         """Whether the rules reach it, in words."""
         if not self.is_invited:
             return "invitation ended"
+        if self.has_current_rules is None:
+            return "keeps its own"
         return "current" if self.has_current_rules else "outdated"
 
 
@@ -70,6 +74,7 @@ class TeamOverview(msgspec.Struct, frozen=True):
     savings: TeamSavings
     rules: RuleSummary
     public_hosts: tuple[str, ...]
+    recovery: Recovery | None = None
 
 
 def own_report(counters: Mapping[str, int]) -> MemberReport:
@@ -79,7 +84,7 @@ def own_report(counters: Mapping[str, int]) -> MemberReport:
 
 
 def members_of(
-    contacts: Mapping[str, Contact], serial: int, invitations: Collection[str], now: float
+    contacts: Mapping[str, Contact], serial: int | None, invitations: Collection[str], now: float
 ) -> list[Member]:
     """Return the members, first those that lack the rules with `serial`, last the uninvited."""
     found = []
@@ -94,13 +99,13 @@ def members_of(
             last_contact=contact.at,
             machine=machine,
             version=report.version,
-            has_current_rules=contact.serial == serial,
+            has_current_rules=None if serial is None else contact.serial == serial,
             saved_bytes=report.saved_bytes if is_of_this_month else 0,
             upstream_bytes=report.upstream_bytes if is_of_this_month else 0,
         )
         found.append(member)
     found.sort(key=lambda each: (each.invitation, each.machine))
-    return sorted(found, key=lambda each: (not each.is_invited, each.has_current_rules))
+    return sorted(found, key=lambda each: (not each.is_invited, bool(each.has_current_rules)))
 
 
 def savings_of(counters: Mapping[str, int], members: Sequence[Member]) -> TeamSavings:
@@ -117,6 +122,8 @@ def about_members(members: Sequence[Member]) -> str:
     invited = [each for each in members if each.is_invited]
     if not invited:
         return "none" if not members else "none with a valid invitation"
+    if invited[0].has_current_rules is None:
+        return f"{counted(len(invited), 'machine')}, waiting for this node"
     behind = sum(not each.has_current_rules for each in invited)
     rules = f"{behind:,} without" if behind else "with" if len(invited) == 1 else "all with"
     return f"{counted(len(invited), 'machine')}, {rules} the current rules"

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 
+from dpip.features.guard.team_rules import SignedReceipt  # noqa: TC001 - msgspec reads the type
 from dpip.features.guard.watch import Holding  # noqa: TC001 - msgspec reads the type
 from dpip.simple.page import PageResponse  # noqa: TC001 - msgspec reads the type
 from koinode.signing import key_id, verifies
@@ -22,7 +23,8 @@ if TYPE_CHECKING:
     from koinode.signing import PrivateKey
 
 PATH = "/team/"
-MAX_REQUEST = 2**18
+MAX_REQUEST = 2**20
+"""Bytes of a request. The largest is `ReturnReceipt`, and nginx allows this much by default."""
 MAX_COPIES = 200
 """Copies in a `CopiesReport`, so that it fits into a request."""
 HOLD = 15.0
@@ -48,11 +50,21 @@ class AskRules(msgspec.Struct, tag=True):
     """Gets `RulesAnswer`, or if their serial is `known`, `CopiesWanted` or `Nothing`.
 
     A member's node names its `machine` and adds a `report`, for `who-has` and `dpip team`.
+    `stored` is the serial of the rules that the member has on disk, even if they are not in force.
+    With `offers_receipt`, the answer is `ReceiptWanted` if the node does not know that serial.
     """
 
     known: int | None = None
     machine: str = ""
     report: MemberReport | None = None
+    stored: int | None = None
+    offers_receipt: bool = False
+
+
+class ReturnReceipt(msgspec.Struct, tag=True):
+    """The receipt of a member's rules, after `ReceiptWanted`. Gets `Nothing`."""
+
+    receipt: SignedReceipt
 
 
 class AwaitNews(msgspec.Struct, tag=True):
@@ -90,11 +102,20 @@ class Nothing(msgspec.Struct, tag=True):
 
 
 class RulesAnswer(msgspec.Struct, tag=True, frozen=True):
-    """`TeamRules` as JSON. A higher `serial` is newer. `index` is `index_id` of upstream."""
+    """`TeamRules` as JSON. A higher `serial` is newer. `index` is `index_id` of upstream.
+
+    With `follows_yours`, the node vouches that it knows the rules that the member has named. So
+    whatever these lack of those was lifted on purpose.
+    """
 
     serial: int
     rules: bytes
     index: str
+    follows_yours: bool = False
+
+
+class ReceiptWanted(msgspec.Struct, tag=True):
+    """The node does not know the member's rules, and may have lost them. See `receipts.py`."""
 
 
 class CopiesWanted(msgspec.Struct, tag=True):
@@ -114,13 +135,16 @@ class TokenRefused(msgspec.Struct, tag=True):
 
 
 class CannotAnswer(msgspec.Struct, tag=True):
-    """The node cannot answer this question."""
+    """The node cannot answer this question. With `is_restored`, it waits for its owner."""
 
     message: str
+    is_restored: bool = False
 
 
-Question = AskKey | AskRules | AwaitNews | AskPage | CopiesReport
-Answer = Nothing | RulesAnswer | CopiesWanted | PageAnswer | TokenRefused | CannotAnswer
+Question = AskKey | AskRules | AwaitNews | AskPage | CopiesReport | ReturnReceipt
+Answer = (
+    Nothing | RulesAnswer | ReceiptWanted | CopiesWanted | PageAnswer | TokenRefused | CannotAnswer
+)
 
 
 class TeamRequest(msgspec.Struct):
@@ -170,7 +194,7 @@ def _packed(answer: Answer) -> bytes:
     return zlib.compress(msgspec.msgpack.encode(answer), 1)
 
 
-@lru_cache(maxsize=1)
+@lru_cache(maxsize=2)
 def _packed_rules(answer: RulesAnswer) -> bytes:
     # After a change, all members ask for the same rules at once.
     return _packed(answer)

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from functools import partial
-from hashlib import sha256
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -14,10 +12,9 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import BadRequest, header, read_body
 from dpip.base.handlers.responses import uncached
 from dpip.base.http.urls import without_urls
-from dpip.features.guard.rules import Action, short_line
-from dpip.features.guard.team_rules import TeamRules, encode_rules
+from dpip.features.guard.rules import short_line
 from dpip.features.private.packages import PrivatePackages
-from dpip.features.team import protocol
+from dpip.features.team import protocol, receipts
 from dpip.features.team.protocol import (
     Answer,
     AskPage,
@@ -27,13 +24,12 @@ from dpip.features.team.protocol import (
     RulesAnswer,
     TokenRefused,
 )
-from dpip.features.team.stored_rules import Teams
 from dpip.node.http.limits import Limits, raise_file_limit
 from dpip.simple.model import MEDIA_PREFIX, is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import Freshness, PageRequest, PageResponse, Purpose
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
+from dpip.simple.routing import project_of
 from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
@@ -42,13 +38,13 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.features.guard.service import GuardService
+    from dpip.features.team.issuer import RulesIssuer
     from dpip.features.team.members import Members
     from dpip.node.core import NodeCore
-    from dpip.simple.routing import Routes
     from koinode.signing import PrivateKey
 
 _STALE = {"warning": '110 - "Response is Stale"'}
+_RESTORED = CannotAnswer("it was restored from a backup, and waits for its owner", is_restored=True)
 
 
 class TeamServer:
@@ -57,19 +53,18 @@ class TeamServer:
     def __init__(
         self,
         core: NodeCore,
-        guard: GuardService,
+        issuer: RulesIssuer,
         members: Members,
         key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
         self._core = core
         self._tokens = PrivatePackages(core.stored.state)
-        self._guard = guard
+        self._issuer = issuer
         self._members = members
         self._key = key
+        self._verifying = asyncio.Lock()
         self._max_waiting = raise_file_limit(Limits().connections) // 2
         """Members that wait leave half of the connections to everybody else."""
-        self._building = asyncio.Lock()
-        self._built: tuple[tuple[Routes, int], RulesAnswer] | None = None
 
     async def answer(self, request: Request) -> Response:
         """Return the signed answer to a question. Members believe no refusal that is not signed."""
@@ -80,7 +75,7 @@ class TeamServer:
             raise BadRequest(f"not a question of a member: {error}") from None
         key = await self._key()
         try:
-            answer = await self._answer(request, question)
+            answer = await self._answer(request, question, key)
         except ProjectNotFound:
             answer = Nothing()
         except DpipError as error:
@@ -90,38 +85,90 @@ class TeamServer:
         signed = sign() if isinstance(answer, Nothing) else await asyncio.to_thread(sign)
         return uncached(signed, "application/vnd.msgpack")
 
-    async def _answer(self, request: Request, question: protocol.Question) -> Answer:
+    async def _answer(
+        self, request: Request, question: protocol.Question, key: PrivateKey
+    ) -> Answer:
         if isinstance(question, protocol.AskKey):
             return Nothing()
+        # A receipt needs no token: this node has signed it, and may have lost the token as well.
+        if isinstance(question, protocol.ReturnReceipt):
+            return await self._take_back(question, key)
+        if (
+            isinstance(question, protocol.AskRules)
+            and question.offers_receipt
+            and not await self._knows_rules_of(question)
+        ):
+            return protocol.ReceiptWanted()
         secret = token_from_header(header(request, b"authorization") or "")
-        if (grant := self._tokens.grant(secret) if secret else None) is None:
+        if not secret or (grant := self._tokens.grant(secret)) is None:
             return TokenRefused()
         if isinstance(question, AskPage):
             return await self._page(question)
-        members, member = self._members, f"{grant.owner}, {short_line(question.machine)}"
+        return await self._about_rules(question, grant.owner, secret, key)
+
+    async def _about_rules(
+        self,
+        question: protocol.AskRules | protocol.AwaitNews | protocol.CopiesReport,
+        invitation: str,
+        secret: str,
+        key: PrivateKey,
+    ) -> Answer:
+        members = self._members
+        member = f"{invitation}, {short_line(question.machine)}"
         # A machine that is not listed gets the rules all the same.
-        is_listed = bool(question.machine) and members.admit(grant.owner, member)
+        is_listed = bool(question.machine) and members.admit(invitation, member)
         if isinstance(question, protocol.CopiesReport):
             members.report(member, question.subject, question.copies)
             return Nothing()
-        version = self._version()
+        version = self._issuer.version()
         wanted = members.wanted_from(member) if is_listed else []
-        rules = await self._rules()
+        news = await self._news(question, key)
         report = question.report if isinstance(question, protocol.AskRules) else None
         members.note(member, question.known, report)
-        if isinstance(question, protocol.AwaitNews):
-            if members.waiting >= self._max_waiting:
-                return CannotAnswer("too many members are waiting")
-            if rules.serial == question.known and version == self._version() and not wanted:
-                await members.await_change(self._version)
-                # The token may have been revoked in the meantime.
-                if secret is None or self._tokens.grant(secret) is None:
-                    return TokenRefused()
-                rules = await self._rules()
-            return Nothing() if rules.serial == question.known else rules
-        if rules.serial != question.known:
-            return rules
-        return protocol.CopiesWanted(wanted) if wanted else Nothing()
+        if isinstance(question, protocol.AskRules):
+            has_rules = isinstance(news, RulesAnswer)
+            return protocol.CopiesWanted(wanted) if wanted and not has_rules else news
+        if members.waiting >= self._max_waiting:
+            return CannotAnswer("too many members are waiting")
+        if isinstance(news, Nothing) and version == self._issuer.version() and not wanted:
+            await members.await_change(self._issuer.version)
+            # The token may have been revoked in the meantime.
+            if self._tokens.grant(secret) is None:
+                return TokenRefused()
+            return await self._news(question, key)
+        return news
+
+    async def _news(
+        self, question: protocol.AskRules | protocol.AwaitNews, key: PrivateKey
+    ) -> RulesAnswer | Nothing | CannotAnswer:
+        """Return the rules, unless the member has them or this node issues none."""
+        # In this order, or the rules could be from just before a receipt was merged.
+        follows_yours = await self._knows_rules_of(question)
+        rules = await self._issuer.rules(key)
+        if rules is None:
+            return _RESTORED
+        if rules.serial == question.known:
+            return Nothing()
+        if not follows_yours and _is_from_earlier_dpip(question):
+            # It would replace its rules without returning or comparing them.
+            return CannotAnswer("it has lost this machine's rules; update dpip here to return them")
+        return msgspec.structs.replace(rules, follows_yours=follows_yours)
+
+    async def _knows_rules_of(self, question: protocol.AskRules | protocol.AwaitNews) -> bool:
+        serial = question.known
+        if serial is None and isinstance(question, protocol.AskRules):
+            serial = question.stored
+        return serial is not None and await self._issuer.knows(serial)
+
+    async def _take_back(self, question: protocol.ReturnReceipt, key: PrivateKey) -> Answer:
+        # Anybody can send one, and so must not be able to occupy more than one thread.
+        async with self._verifying:
+            receipt = await asyncio.to_thread(receipts.verify, question.receipt, key.public_text)
+        if receipt is None:
+            return CannotAnswer("the returned rules are not signed with its key")
+        # If the member hangs up, what was stored must still be applied.
+        await asyncio.shield(self._issuer.take_back(receipt))
+        return Nothing()
 
     async def _page(self, question: AskPage) -> Answer:
         name = question.name
@@ -165,44 +212,7 @@ class TeamServer:
         has_login = self._core.index.is_restricted()
         return PageAnswer(msgspec.structs.replace(stored, headers=headers, has_login=has_login))
 
-    async def serial(self) -> int:
-        """Return the serial of the rules that members get now."""
-        return (await self._rules()).serial
 
-    def _version(self) -> tuple[Routes, int]:
-        return self._core.index.routes(), self._guard.policy.version
-
-    async def _rules(self) -> RulesAnswer:
-        await self._guard.policy.wait_for_feeds()
-        await self._core.index.upstream.prepare()
-        async with self._building:
-            version = self._version()
-            if self._built is None or self._built[0] != version:
-                self._built = version, await asyncio.to_thread(self._build, version[0])
-            return self._built[1]
-
-    def _build(self, routes: Routes) -> RulesAnswer:
-        guard, policy = self._guard.guard, self._guard.policy
-        rulings = [
-            # Members need not know the user name.
-            msgspec.structs.replace(ruling, by="", issuer="")
-            for ruling in policy.rulings
-            if ruling.action is not Action.UNBLOCK
-            and (
-                not ruling.subject.name
-                or guard.applies(ruling, is_public=guard.is_public(ruling.subject.name))
-            )
-        ]
-        sources = routes.patterns().items()
-        rules = TeamRules(
-            name=self._core.settings.name,
-            routes={key: source if source == DEFAULT_SOURCE else TEAM for key, source in sources},
-            rulings=rulings,
-            cooldown=policy.cooldown.seconds,
-            cooldown_exceptions=policy.cooldown.exceptions_without_logins(),
-            malicious=policy.advisories.malicious(),
-            public_hosts=self._core.defaults.public_hosts.entries,
-        )
-        encoded = encode_rules(rules)
-        serial = Teams(self._core.stored.state).own_serial(sha256(encoded).hexdigest(), time.time())
-        return RulesAnswer(serial, encoded, protocol.index_id(self._core.index.upstream.root))
+def _is_from_earlier_dpip(question: protocol.Question) -> bool:
+    """Return whether a member has rules, but a dpip that knows nothing of receipts."""
+    return isinstance(question, protocol.AskRules) and bool(question.known) and not question.stored

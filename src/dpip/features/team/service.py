@@ -17,8 +17,9 @@ from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.guard.summary import RuleSummary
 from dpip.features.private.packages import PrivatePackages, format_time
-from dpip.features.team import protocol
+from dpip.features.team import protocol, recovery
 from dpip.features.team.client import TeamClient
+from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import SAVE_INTERVAL, Members
 from dpip.features.team.membership import Membership
 from dpip.features.team.overview import (
@@ -30,8 +31,8 @@ from dpip.features.team.overview import (
     savings_of,
 )
 from dpip.features.team.server import TeamServer
-from dpip.features.team.sources import TeamIndex
-from dpip.features.team.stored_rules import Teams
+from dpip.features.team.sources import NoInvitation, TeamIndex
+from dpip.features.team.stored_rules import Teams, leave_team, log_joining
 from dpip.node.access.policy import Access, Route
 from dpip.node.index import NamedSource
 from dpip.node.monitoring.refusals import Explainer
@@ -75,7 +76,7 @@ def choose_team(settings: Settings, databases: Databases) -> None:
 class TeamService(Service, Explainer):
     """Both sides of a team. `key` returns the node's key once it has started.
 
-    On a node that is no member, `index` and `membership` are None, and the lists are empty.
+    On a node that is no member, `index` and `membership` are None.
     """
 
     def __init__(
@@ -84,7 +85,8 @@ class TeamService(Service, Explainer):
         self._core = core
         self._guard = guard
         self.members = Members(core.stored.catalog, core.stop)
-        self._server = TeamServer(core, guard, self.members, key)
+        self._issuer = RulesIssuer(core, guard)
+        self._server = TeamServer(core, self._issuer, self.members, key)
         # Members believe only what the team's node has signed, so it signs refusals too.
         self.routes = [
             Route(protocol.PATH, POST, Access.OWN_LOGIN, self._endpoint, refuses_logins=True)
@@ -93,7 +95,13 @@ class TeamService(Service, Explainer):
             "team": self.status,
             "who_has": self.who_has,
             "members": self.about_members,
+            "team_attention": self._attention,
             "team_overview": self.current_overview,
+        }
+        self.changes: Operations = {
+            **core.changes.operation(recovery.resume_team),
+            **core.changes.operation(log_joining),
+            **core.changes.operation(leave_team),
         }
         self.index: TeamIndex | None = None
         self.membership: Membership | None = None
@@ -103,6 +111,9 @@ class TeamService(Service, Explainer):
         self.before_packages: list[Callable[[], Awaitable[None]]] = []
         if core.settings.team:
             self._join(Invitation.parse(core.settings.team))
+        else:
+            missing = NoInvitation()
+            self.page_sources.append(NamedSource(TEAM, missing, PAGE_POLICY, files=missing))
 
     def _join(self, invitation: Invitation) -> None:
         core = self._core
@@ -127,7 +138,8 @@ class TeamService(Service, Explainer):
     async def reload(self) -> None:
         """Apply the rules that another machine of a shared home has got from the team."""
         settings = self._core.settings
-        if not self._core.stored.home.is_guest:
+        may_have_left = not settings.team and self._guard.policy.team_serial
+        if not (self._core.stored.home.is_guest or may_have_left):
             return
         # They may be those of a team that the home has left since.
         key = Invitation.parse(settings.team).key if settings.team else ""
@@ -157,6 +169,10 @@ class TeamService(Service, Explainer):
             await self.membership.refresh()
         return await self._member_of()
 
+    async def _attention(self) -> dict[str, Any]:
+        core = self._core
+        return await asyncio.to_thread(recovery.attention, core.stored.state, core.settings)
+
     async def _member_of(self) -> dict[str, Any] | None:
         """Return what commands say about the team (`status.py`); None if this is no member."""
         if self.membership is None:
@@ -174,7 +190,7 @@ class TeamService(Service, Explainer):
         tokens = await asyncio.to_thread(PrivatePackages(self._core.stored.state).tokens)
         now = format_time(datetime.now(UTC))
         valid = {token.name for token in tokens if token.expires is None or token.expires > now}
-        return members_of(contacts, await self._server.serial(), valid, time.time())
+        return members_of(contacts, await self._issuer.serial(), valid, time.time())
 
     async def about_members(self) -> str | None:
         """Return the members in one line, for `dpip status`; None without any."""
@@ -187,6 +203,7 @@ class TeamService(Service, Explainer):
         return TeamOverview(
             member_of=await self._member_of(),
             members=members,
+            recovery=await asyncio.to_thread(recovery.pending, core.stored.state),
             savings=savings_of(core.traffic.this_month(time.time()), members),
             rules=RuleSummary.of(self._guard.policy, core.index.routes().patterns()),
             public_hosts=core.defaults.public_hosts.entries,

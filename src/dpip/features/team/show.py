@@ -1,4 +1,7 @@
-"""`dpip team`: the members of this node's team, or the team that it has joined; and all rules."""
+"""`dpip team`: the members of this node's team, or the team that it has joined; and all rules.
+
+`dpip team resume` ends the wait of a server that was restored (`recovery.py`).
+"""
 
 from __future__ import annotations
 
@@ -7,14 +10,18 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip import settings
+from dpip.base.quantities import parse_duration
 from dpip.base.units import format_ago
 from dpip.cli.arguments import add_json
+from dpip.cli.commands import config
 from dpip.cli.output import Table, print_result
-from dpip.client import control
+from dpip.client import changes, control
 from dpip.client.ipc.admin import Admin
 from dpip.features.team.overview import TeamOverview, about_members
-from dpip.features.team.status import team_lines
+from dpip.features.team.recovery import pending, resume_team
+from dpip.features.team.status import attention_lines, team_lines
 from dpip.home import Home
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
@@ -25,12 +32,21 @@ _STYLES = {"current": "green", "outdated": "bold yellow", "invitation ended": "d
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
+    parser.add_argument(
+        "action",
+        nargs="?",
+        choices=("resume",),
+        help="After a restore: show what this node has lost, and send rules to members again",
+    )
     add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:
     """Ask the node, which is started if necessary; returns the exit code."""
     loaded = settings.load()
+    if args.action == "resume":
+        _resume(loaded, as_json=args.json)
+        return 0
     if Home(loaded.home).is_guest and control.serves_others(loaded.home):
         Home(loaded.home).require_keeper("the list of members")
     answer = Admin(loaded.home, control.ensure_running(loaded)).get("team_overview")
@@ -39,6 +55,8 @@ def run(args: argparse.Namespace) -> int:
         return 0
     team = msgspec.convert(answer, TeamOverview)
     lines = team_lines(team.member_of) if team.member_of else []
+    if team.recovery:
+        lines += [*attention_lines(answer), *team.recovery.details(), ""]
     if team.members:
         lines.append(f"members: {about_members(team.members)}")
     elif not team.member_of:
@@ -56,3 +74,27 @@ def run(args: argparse.Namespace) -> int:
     gap = [""] if team.members else []
     print_result(None, *gap, *team.rules.lines(), hosts, as_json=False, is_prose=True)
     return 0
+
+
+def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
+    """Show what was lost, and end the wait. It needs neither a running node nor a member."""
+    home = loaded.home
+    with Databases(home) as databases:
+        recovery = pending(databases.state)
+    seen = msgspec.to_builtins(recovery)
+    if recovery is None:
+        lines = ["Nothing has changed: this node is not waiting after a restore"]
+    else:
+        Home(home).require_keeper("this change")
+        # Before the wait ends, so that no member gets rules without the cooldown.
+        if recovery.lost_cooldown > parse_duration(loaded.cooldown):
+            before = config.change(home, "cooldown", f"{recovery.lost_cooldown:.0f}s")
+            config.apply(home, "cooldown", before)
+        changes.change(home, resume_team, seen=seen, user=changes.user_name())
+        lines = [
+            *recovery.details(),
+            "Resumed: this node sends rules to its members again.",
+            "Members that connect later still return their private names and blocks.",
+            "Repeat the lost uploads and invitations, and check `dpip private token list`.",
+        ]
+    print_result({"recovery": seen}, *lines, as_json=as_json, is_prose=True)

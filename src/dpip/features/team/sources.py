@@ -17,7 +17,9 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.files.sources import BlobReader, OriginSource
+from dpip.features.team.client import TeamError
 from dpip.features.team.protocol import AskPage, PageAnswer
+from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.simple.client import Fetched, decoded
 from dpip.simple.page import HEADERS
 from dpip.simple.repository import (
@@ -113,6 +115,24 @@ class TeamIndex(FilesByUrl):
         record = record._replace(url=client.invitation.url + path)
         there = replace(request, record=record, origin=None, origin_error=None)
         return _TeamReader(OriginSource(lambda _: _PublicFiles(client)).open(there))
+
+
+class NoInvitation(FilesByUrl):
+    """The source of the team's names in a home that has lost the setting `team`. It has nothing."""
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Raise TeamError."""
+        del known
+        raise TeamError(f"{name} is a private name: {SETTING_LOST}", hint=SETTING_LOST_HINT)
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Raise, so that the stored projects are listed."""
+        raise TeamError(SETTING_LOST, hint=SETTING_LOST_HINT)
+
+    def fetcher_for_url(self, url: str) -> FileFetcher:
+        """Raise TeamError."""
+        del url
+        raise TeamError(SETTING_LOST, hint=SETTING_LOST_HINT)
 
 
 class _PublicFiles(FilesByUrl):

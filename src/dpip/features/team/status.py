@@ -6,6 +6,7 @@ commands `status` and `doctor` print all of it with `--json`, and else the lines
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 from typing import TYPE_CHECKING, Any
@@ -14,6 +15,9 @@ from dpip.base.errors import DpipError
 from dpip.cli.additions import DoctorReport
 from dpip.client import control
 from dpip.client.ipc.admin import Admin
+from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
+from dpip.home import Home
+from dpip.store.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -63,12 +67,20 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
 
 def team_facts(admin: Admin) -> dict[str, Any]:
     """Ask a node about its team, for `dpip status`. `team` and `members` may be None."""
-    return {"team": admin.get("team"), "members": admin.get("members")}
+    facts = {"team": admin.get("team"), "members": admin.get("members")}
+    # A node that still runs an earlier dpip does not know this question.
+    with contextlib.suppress(DpipError):
+        facts |= admin.get("team_attention")
+    if facts.get("recovery") and facts["recovery"]["is_waiting"]:
+        # `/readyz` does not say this: a load balancer must let members return their rules.
+        facts["status"] = "waiting"
+    return facts
 
 
 def status_lines(facts: dict[str, Any]) -> list[str]:
     """Return the lines of `dpip status` about the team."""
     lines = team_lines(facts["team"]) if facts.get("team") else []
+    lines += attention_lines(facts)
     if members := facts.get("members"):
         lines.append(f"members: {members} (see `dpip team`)")
     return lines
@@ -76,12 +88,29 @@ def status_lines(facts: dict[str, Any]) -> list[str]:
 
 def examine_team(settings: Settings) -> DoctorReport:
     """Return the state of the team for `dpip doctor`. Starts the node, which asks the team's."""
+    from dpip.features.team.recovery import attention  # noqa: PLC0415 - installs do not need it
+    from dpip.store.databases import Databases  # noqa: PLC0415 - the same
+
     team = None
     if settings.team:
         team = Admin(settings.home, control.ensure_running(settings)).get("team")
-    if not team:
-        return DoctorReport({"team": None}, [])
-    return DoctorReport({"team": team}, team_lines(team), failed=bool(team["problem"]))
+    facts = {"team": team}
+    if Home(settings.home).has_state():
+        with Databases(settings.home) as databases:
+            facts |= attention(databases.state, settings)
+    has_failed = bool(attention_lines(facts) or (team and team["problem"]))
+    return DoctorReport(facts, status_lines(facts), failed=has_failed)
+
+
+def attention_lines(facts: dict[str, Any]) -> list[str]:
+    """Return the lines about the facts of `recovery.attention`; none if nothing was lost."""
+    lines = []
+    if facts.get("lacks_team_setting"):
+        lines += [f"team: {SETTING_LOST}", f"  hint: {SETTING_LOST_HINT}"]
+    if recovery := facts.get("recovery"):
+        message = WAITING if recovery["is_waiting"] else "a member has returned more lost rules"
+        lines += [f"restored: {message}", f"  hint: {RESUME_HINT}"]
+    return lines
 
 
 def team_lines(team: dict[str, Any]) -> list[str]:

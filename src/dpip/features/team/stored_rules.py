@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 import json
+import secrets
 from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.simple.routing import TEAM
+from dpip.store import owner_log
+from dpip.store.owner_log import Step
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from dpip.store.databases import Databases
     from dpip.store.state import State
+
+SETTING_LOST = "this home has the rules of a team, but the setting team is missing"
+SETTING_LOST_HINT = "run `dpip join` with your invitation, or end the rules with `dpip leave`"
+_ADD_SERIAL = "INSERT INTO known_serials (highest, lowest) VALUES (?,?) ON CONFLICT DO NOTHING"
 
 
 class KeptRules(NamedTuple):
@@ -28,8 +38,16 @@ class Teams:
         self._state = state
 
     def choose(self, key: str) -> None:
-        """Let the rules of one team hold, or of none for "". Those of others are kept."""
-        if self._state.read("SELECT 1 FROM teams WHERE is_joined != (key=?)", key):
+        """Let the rules of one team hold. Those of others are kept.
+
+        `key` is "" if the setting `team` is missing. That alone ends no rules, because the file
+        with the setting may just be lost. They end if `dpip leave` was run, which may have been on
+        another machine that shares the home.
+        """
+        if not self._state.read("SELECT 1 FROM teams WHERE is_joined != (key=?)", key):
+            return
+        steps = [entry.step for entry in self._state.logged(Step.JOIN, Step.LEAVE)]
+        if key or steps[-1:] == [Step.LEAVE]:
             self._state.write("UPDATE teams SET is_joined = (key=?)", key)
 
     def forget(self) -> None:
@@ -70,16 +88,51 @@ class Teams:
     def own_serial(self, digest: str, now: float) -> int:
         """Return the serial of this node's own rules, which grows whenever their digest changes.
 
-        It is at least the time in milliseconds, so it also grows past a restored backup.
+        It is at least the time in milliseconds, and higher than all that members have returned.
         """
         return self._state.even_if_full(lambda: self._own_serial(digest, now))
 
     def _own_serial(self, digest: str, now: float) -> int:
         with self._state.transaction() as database:
-            last = database.execute("SELECT digest, serial FROM own_rules").fetchone() or ("", 0)
-            if last[0] == digest:
-                return int(last[1])
-            serial: int = max(last[1] + 1, int(now * 1000))
+            last = database.execute("SELECT digest, serial FROM own_rules").fetchone()
+            query = "SELECT COALESCE(MAX(highest), 0) FROM known_serials"
+            highest: int = database.execute(query).fetchone()[0]
+            if last == (digest, highest):
+                return highest
+            serial = int(now * 1000)
+            if serial <= highest:
+                # The clock was set back. With a fixed step, a server that is then restored would
+                # give the serial of lost rules to other ones.
+                serial = highest + 1 + secrets.randbelow(2**20)
             database.execute("DELETE FROM own_rules")
             database.execute("INSERT INTO own_rules VALUES (?,?)", (digest, serial))
+            database.execute(_ADD_SERIAL, (serial, serial))
         return serial
+
+    def knows_serial(self, serial: int) -> bool:
+        """Return whether this node has issued the rules with a serial, or has taken them back.
+
+        A row of `known_serials` is a range. Only one has more than one serial: that for the time
+        before dpip kept this list.
+        """
+        if not 0 <= serial < 2**63:
+            return False  # a member can name any number
+        query = "SELECT lowest FROM known_serials WHERE highest>=? ORDER BY highest LIMIT 1"
+        return any(lowest <= serial for (lowest,) in self._state.read(query, serial))
+
+    def add_known_serial(self, serial: int) -> None:
+        """Store that this node has taken back the rules with a serial."""
+        self._state.write(_ADD_SERIAL, serial, serial)
+
+
+def log_joining(databases: Databases, url: str, user: str) -> None:
+    """Log that the home has joined a team. See `client/changes.py`."""
+    with databases.state.transaction() as database:
+        owner_log.add(database, Step.JOIN, TEAM, user, url)
+
+
+def leave_team(databases: Databases, user: str) -> None:
+    """End the rules of the team, and log that. See `client/changes.py`."""
+    with databases.state.transaction() as database:
+        owner_log.add(database, Step.LEAVE, TEAM, user, "its names are no longer private here")
+    Teams(databases.state).forget()

@@ -22,6 +22,8 @@ class StateChanges:
         self._databases = databases
         self._index = index
         self.rules = ReleaseRules()
+        self.count = 0
+        """Grows with each change, so that what was derived from the state can be reused."""
 
     def operation(
         self, function: Callable[..., Any], then: Callable[[Any], Awaitable[None]] | None = None
@@ -42,5 +44,6 @@ class StateChanges:
     async def reload_rules(self) -> None:
         """Apply changed routes and rules."""
         await asyncio.to_thread(self._index.routes.reload)
+        self.count += 1
         await self.rules.reload()
         self._index.routes()  # raises if they could not be read

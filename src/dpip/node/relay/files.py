@@ -489,7 +489,8 @@ class RelayedFiles:
     def _has_own_pages(self, file: FileRecord) -> bool:
         """Return whether tools may get the node's pages for a file, which offer all metadata."""
         hosts = self._defaults
-        return file.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
+        is_extended = self._index.routes().extends(file.project)
+        return file.index_url == OWN_INDEX and (is_extended or hosts.replaces(hosts.roots[-1]))
 
     async def _serve_file(
         self,

@@ -33,6 +33,7 @@ from dpip.features.guard.rules import (
 )
 from dpip.features.guard.store import RulingLog, add_ruling
 from dpip.home import Home
+from dpip.store import restores
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -106,7 +107,11 @@ def _add(ruling: Ruling, home: Path) -> list[str]:
     changes.change(home, add_ruling, ruling=msgspec.to_builtins(ruling))
     lines = [f"{action.capitalize()}ed {subject}" + (f" until {moment(until)}" if until else "")]
     if action is not Action.ALLOW:
-        if (admin := Admin.find(home)) is None:
+        with Databases(home) as databases:
+            is_restored = restores.is_waiting(databases.state)
+        if is_restored:
+            lines.append("This node was restored: members get this only after `dpip team resume`.")
+        elif (admin := Admin.find(home)) is None:
             lines.append("No node is running: members and peers get this after `dpip node start`.")
         elif action is Action.BLOCK and admin.get("is_private", subject=subject):
             lines.append("The package is not public here, so only members are told, and no peers.")

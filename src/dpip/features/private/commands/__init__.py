@@ -5,7 +5,7 @@
     dpip private list | log [PROJECT]
     dpip private import URL
     dpip private yank FILE --reason "…" | unyank FILE | delete FILE
-    dpip private extend PROJECT | give-back PROJECT
+    dpip private extend [--undo] PROJECT | give-back PROJECT
 
 A running node has applied a change when the command returns.
 """
@@ -44,7 +44,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
     _tokens(actions.add_parser("token", help="Manage tokens for uploading and reading"))
     listing = actions.add_parser("list", help="List private packages")
-    log = actions.add_parser("log", help="Show who uploaded, yanked and deleted what")
+    log = actions.add_parser("log", help="Show who changed files and routes, and revoked tokens")
     log.add_argument("project", nargs="?", help="Show only this project")
     add_json(listing, log)
     _import(actions.add_parser("import", help="Copy packages from another index"))
@@ -59,6 +59,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     extend = actions.add_parser(
         "extend", help="Let uploads of a public project stand beside upstream's files"
     )
+    text = "Make the project private or public again, as it was before"
+    extend.add_argument("--undo", action="store_true", help=text)
     give_back = actions.add_parser("give-back", help="Let a name come from upstream alone again")
     give_back.add_argument("--delete", action="store_true", help="Delete its uploaded files")
     for action in (extend, give_back):
@@ -125,6 +127,10 @@ def run(args: argparse.Namespace) -> int:
         from dpip.features.private.commands import import_packages  # noqa: PLC0415 - slow
 
         return import_packages.run(settings.load(), args)
+    if args.action == "extend":
+        from dpip.features.private.commands import extend  # noqa: PLC0415 - slow
+
+        return extend.run(settings.load(), args)
     home, user = settings.load().home, changes.user_name()
     action = f"token {args.token_action}" if args.action == "token" else args.action
     if show := {"list": _list, "token list": _list_tokens, "log": _log}.get(action):
@@ -133,29 +139,18 @@ def run(args: argparse.Namespace) -> int:
     elif action == "token add":
         _add_token(home, args)
     elif action == "token remove":
-        changes.change(home, private_changes.remove_token, name_or_id=args.token)
+        changes.change(home, private_changes.remove_token, name_or_id=args.token, user=user)
         print_summary(f"Revoked the token {args.token}")
     elif action == "delete":
         changes.change(home, private_changes.delete_upload, filename=args.filename, user=user)
         print_summary(f"Deleted {args.filename}")
-    elif action in {"extend", "give-back"}:
-        _change_name(home, args, user)
+    elif action == "give-back":
+        give_back = private_changes.give_back_project
+        changes.change(home, give_back, project=args.project, user=user, delete=args.delete)
+        print_summary(f"Gave {args.project} back: it comes from upstream alone")
     else:
         _yank(home, args.filename, args.reason if action == "yank" else None, user)
     return 0
-
-
-def _change_name(home: Path, args: argparse.Namespace, user: str) -> None:
-    """Extend a project, or give it back."""
-    name = args.project
-    if args.action == "give-back":
-        give_back = private_changes.give_back_project
-        changes.change(home, give_back, project=name, user=user, delete=args.delete)
-        print_summary(f"Gave {name} back: it comes from upstream alone")
-    elif changes.change(home, private_changes.extend_project, project=name, user=user):
-        print_summary(f"Extended {name}: it comes from upstream, and readers also get its uploads")
-    else:
-        sys.stderr.write(f"Nothing has changed: {name} is already extended\n")
 
 
 def _yank(home: Path, filename: str, reason: str | None, user: str) -> None:
@@ -253,7 +248,7 @@ def _log(private: PrivatePackages, args: argparse.Namespace) -> None:
         )
         for each in entries
     ]
-    table = Table(("time (UTC)", "action", "file", "by"), cells)
+    table = Table(("time (UTC)", "action", "subject", "by"), cells)
     print_result(list(map(asdict, entries)), *lines, as_json=args.json, table=table)
     if not entries:
         print_summary("Nothing was uploaded")

@@ -16,6 +16,7 @@ from dpip.cli.text import printable
 from dpip.client import changes, control
 from dpip.client.ipc.admin import Admin
 from dpip.features.private.changes import extend_project
+from dpip.features.private.commands.extend import require_at_upstream
 from dpip.features.private.import_source import ImportSource
 from dpip.features.private.importing import PackageImporter, ProjectResult, choose_projects
 from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
@@ -67,6 +68,9 @@ async def _import(
 
         def accept(name: str, files: list[ImportedFile]) -> list[str]:
             if name in public and args.if_public == "extend":
+                if name in databases.routes().names:
+                    # It counts as public because of its route, and was not looked up.
+                    require_at_upstream(config, name)
                 changes.change(home, extend_project, project=name, user=user)
             report = _ask_node(
                 config,

@@ -39,16 +39,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises UsageError."""
     home = settings.load().home
+    user = changes.user_name()
     if args.action == "set":
         source = without_credentials(args.source)
-        if changes.change(home, changes.set_route, pattern=args.pattern, source=args.source):
+        if changes.change(
+            home, changes.set_route, pattern=args.pattern, source=args.source, user=user
+        ):
             print_summary(f"Routed {args.pattern} to {source}")
         else:
             sys.stderr.write(f"Nothing has changed: {args.pattern} is already routed to {source}\n")
         if args.source != PRIVATE:
             _warn_of_uploads(home, args.pattern)
     elif args.action == "remove":
-        changes.change(home, changes.remove_route, pattern=args.pattern)
+        changes.change(home, changes.remove_route, pattern=args.pattern, user=user)
         print_summary(f"Removed the route of {args.pattern}")
         _warn_of_uploads(home, args.pattern)
     else:

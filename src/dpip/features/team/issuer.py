@@ -1,0 +1,152 @@
+"""The rules that a team's node issues, and takes back from members after it has lost them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.features.guard.rules import Action
+from dpip.features.guard.team_rules import TeamRules, encode_rules
+from dpip.features.team import receipts, recovery
+from dpip.features.team.protocol import RulesAnswer, index_id
+from dpip.features.team.receipts import Receipt
+from dpip.features.team.stored_rules import Teams
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM
+from dpip.store import owner_log, restores
+
+if TYPE_CHECKING:
+    from dpip.features.guard.service import GuardService
+    from dpip.node.core import NodeCore
+    from koinode.signing import PrivateKey
+
+
+@dataclass(slots=True)
+class _Issue:
+    """One version of the rules. It is signed when the first member asks for it."""
+
+    rules: TeamRules
+    receipt: Receipt
+    answer: RulesAnswer | None = None
+
+
+class RulesIssuer:
+    """Builds the rules once for each change. Methods raise the errors of `State`."""
+
+    def __init__(self, core: NodeCore, guard: GuardService) -> None:
+        self._core = core
+        self._guard = guard
+        self._state = core.stored.state
+        self._teams = Teams(self._state)
+        self._lock = asyncio.Lock()
+        """No rules are built while a receipt is only partly merged."""
+        self._issue: _Issue | None = None
+        """None while the node waits for its owner."""
+        self._built_for: object = None
+
+    def version(self) -> object:
+        """Return a value that changes whenever the rules may have changed."""
+        return self._core.index.routes(), self._guard.policy.version, self._core.changes.count
+
+    async def serial(self) -> int | None:
+        """Return the serial of the rules that members get now; None if they get none."""
+        issue = await self._current()
+        return issue.receipt.serial if issue else None
+
+    async def rules(self, key: PrivateKey) -> RulesAnswer | None:
+        """Return the rules; None while the node waits for its owner after a restore."""
+        if (issue := await self._current()) is None:
+            return None
+        async with self._lock:
+            if issue.answer is None:
+                issue.answer = await asyncio.to_thread(self._signed, issue, key)
+        return issue.answer
+
+    async def knows(self, serial: int) -> bool:
+        """Return whether all rules from now on take account of those with a serial."""
+        if self._issue is not None and serial == self._issue.receipt.serial:
+            return True
+        return await asyncio.to_thread(self._teams.knows_serial, serial)
+
+    async def take_back(self, returned: Receipt) -> None:
+        """Merge a verified receipt and apply the result, unless its serial is known."""
+
+        def merge() -> None:
+            recovery.take_back(self._state, self._guard.policy, returned, self._decisions())
+
+        async with self._lock:
+            if await self.knows(returned.serial):
+                return
+            self._built_for = None
+            try:
+                await asyncio.to_thread(self._state.even_if_full, merge)
+            finally:
+                await self._core.changes.reload_rules()
+
+    async def _current(self) -> _Issue | None:
+        await self._guard.policy.wait_for_feeds()
+        await self._core.index.upstream.prepare()
+        async with self._lock:
+            version = self.version()
+            if self._built_for != version:
+                self._issue = await asyncio.to_thread(self._build)
+                self._built_for = version
+            return self._issue
+
+    def _build(self) -> _Issue | None:
+        if restores.is_waiting(self._state):
+            return None
+        now = time.time()
+        decisions = self._decisions()
+        policy = self._guard.policy
+        in_force = (ruling for ruling in decisions.rulings if ruling.action is not Action.UNBLOCK)
+        rules = TeamRules(
+            name=self._core.settings.name,
+            routes=decisions.routes,
+            rulings=[replace(ruling, issuer="") for ruling in in_force],
+            cooldown=decisions.cooldown,
+            cooldown_exceptions=policy.cooldown.exceptions_without_logins(),
+            malicious=policy.advisories.malicious(),
+            public_hosts=self._core.defaults.public_hosts.entries,
+        )
+        digest = sha256(encode_rules((rules, decisions))).hexdigest()
+        serial = self._teams.own_serial(digest, now)
+        return _Issue(rules, replace(decisions, serial=serial, issued_at=now))
+
+    def _decisions(self) -> Receipt:
+        """Return what the owner has decided, without a serial. Members can read all of it."""
+        guard = self._guard.guard
+        policy = self._guard.policy
+        # The rules must lack nothing that is stored, even if the node has not applied it yet.
+        policy.reload()
+        sources = self._core.stored.routes().patterns().items()
+        rulings = [
+            # Members need not know the user name, nor why a block has ended.
+            replace(ruling, by="", why="" if ruling.action is Action.UNBLOCK else ruling.why)
+            for ruling in policy.rulings
+            if not ruling.subject.name
+            or guard.applies(ruling, is_public=guard.is_public(ruling.subject.name))
+        ]
+        return Receipt(
+            routes={key: source if source == DEFAULT_SOURCE else TEAM for key, source in sources},
+            made_public=self._last_times(*owner_log.MAKING_PUBLIC),
+            rulings=rulings,
+            revoked=self._last_times(owner_log.Step.REVOKE),
+            cooldown=policy.cooldown.seconds,
+            feed_count=policy.feed_count,
+            lists={
+                "cooldown_exceptions": policy.cooldown.exceptions_without_logins(),
+                "public_hosts": self._core.defaults.public_hosts.entries,
+            },
+        )
+
+    def _last_times(self, *steps: owner_log.Step) -> dict[str, float]:
+        return {entry.subject: entry.at for entry in self._state.logged(*steps)}
+
+    def _signed(self, issue: _Issue, key: PrivateKey) -> RulesAnswer:
+        encoded = encode_rules(replace(issue.rules, receipt=receipts.sign(issue.receipt, key)))
+        return RulesAnswer(issue.receipt.serial, encoded, index_id(self._core.index.upstream.root))

@@ -1,0 +1,160 @@
+"""Receipts, with which members give a restored server back what it has lost. Pure.
+
+Each version of a team's rules carries a *receipt*: the owner's decisions up to then, signed with
+the team's key. Members store it with the rules. The server remembers the serial of each version
+whose decisions it has. If a member names another serial, the server asks for the receipt. A valid
+one proves that the server has gone back in time, however that happened, and holds what it has lost.
+
+The server merges the receipt into its state before it sends that member any rules. So a member can
+simply replace its rules: whatever the new ones lack, the owner has lifted on purpose.
+
+Receipts may arrive late and in any order, even from a former member who has kept old ones. So they
+also say what was lifted, and of two decisions about one subject the later one counts. There is one
+exception: no receipt makes a private name public.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.features.guard.rules import Action, Ruling
+from dpip.features.guard.team_rules import SignedReceipt
+from dpip.simple.routing import (
+    DEFAULT_SOURCE,
+    PRIVATE,
+    TEAM,
+    Routes,
+    project_of,
+    source_of_pattern,
+    uploads_of,
+)
+from koinode.signing import verifies
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from dpip.features.guard.team_rules import TeamRules
+    from koinode.signing import PrivateKey
+
+_PURPOSE = b"dpip-team-receipt\n"
+_MAX_UNPACKED = 2**26
+
+
+class Receipt(msgspec.Struct, frozen=True):
+    """What the owner had decided when a version of the rules was issued.
+
+    Times are seconds since the epoch, by the server's clock. The records of malware feeds are left
+    out: they are large, and can be fetched again.
+    """
+
+    serial: int = 0
+    issued_at: float = 0.0
+    routes: dict[str, str] = {}
+    """As in `TeamRules`."""
+    made_public: dict[str, float] = {}
+    """When the owner last made each name or `prefix*` public."""
+    rulings: list[Ruling] = []
+    """The latest of each issuer about each subject, including those that lift a block."""
+    revoked: dict[str, float] = {}
+    """When each token was revoked, by its ID."""
+    cooldown: float = 0.0
+    feed_count: int = 0
+    lists: dict[str, tuple[str, ...]] = {}
+    """The settings that are lists and bear on the rules, by name."""
+
+
+def sign(receipt: Receipt, key: PrivateKey) -> SignedReceipt:
+    """Return a receipt in the form in which members store it."""
+    packed = zlib.compress(msgspec.json.encode(receipt))
+    return SignedReceipt(packed, key.sign(_PURPOSE + packed))
+
+
+def verify(signed: SignedReceipt, public_key: str) -> Receipt | None:
+    """Return a receipt if this key has signed it. Nothing is unpacked before that is known."""
+    is_genuine = verifies(public_key, _PURPOSE + signed.packed, signed.signature)
+    return _unpack(signed) if is_genuine else None
+
+
+def _unpack(signed: SignedReceipt) -> Receipt | None:
+    try:
+        text = zlib.decompressobj().decompress(signed.packed, _MAX_UNPACKED)
+        return msgspec.json.decode(text, type=Receipt)
+    except (msgspec.DecodeError, zlib.error):
+        return None
+
+
+def lost_routes(returned: Receipt, own: Receipt) -> dict[str, str]:
+    """Return the routes that a server needs so that the private names of a receipt stay private.
+
+    Their source is PRIVATE, or DEFAULT_SOURCE for a pattern that both sides regard as public, such
+    as the exception `acme-open` from a lost `acme-*`.
+    """
+
+    def was_made_public_since(pattern: str) -> bool:
+        name = project_of(pattern)
+        # A step that the receipt knows came before it, whatever the clock said at the time.
+        known_until = max(returned.issued_at, returned.made_public.get(name, 0.0))
+        return own.made_public.get(name, 0.0) > known_until
+
+    theirs = {p: source for p, source in returned.routes.items() if not was_made_public_since(p)}
+    their_routes = Routes.from_patterns(theirs)
+    own_routes = Routes.from_patterns(own.routes)
+    lost = {}
+    # The server's patterns count too: one may be an exception that the owner removed later.
+    for pattern in sorted({*theirs, *own.routes}):
+        if own.routes.get(pattern) == TEAM or was_made_public_since(pattern):
+            continue
+        is_public_here = source_of_pattern(own_routes, project_of(pattern)) == DEFAULT_SOURCE
+        if pattern != project_of(pattern):
+            # It marks an extended project, which a private name cannot be.
+            if is_public_here:
+                lost[pattern] = PRIVATE
+        elif source_of_pattern(their_routes, pattern) == TEAM:
+            lost[pattern] = PRIVATE
+        elif is_public_here and pattern not in own.routes:
+            lost[pattern] = DEFAULT_SOURCE
+    return lost
+
+
+def newer_rulings(returned: Iterable[Ruling], own: Iterable[Ruling]) -> list[Ruling]:
+    """Return those `returned` rulings about whose subject `own` has only earlier ones, or none."""
+    latest = {_topic(ruling): ruling.at for ruling in sorted(own, key=lambda ruling: ruling.at)}
+    return [ruling for ruling in returned if ruling.at > latest.get(_topic(ruling), 0.0)]
+
+
+def _topic(ruling: Ruling) -> tuple[str, bool, str]:
+    return ruling.issuer, ruling.action is Action.ALLOW, ruling.subject.key
+
+
+def is_more_private(pattern: str, own: Receipt, returned: Receipt) -> bool:
+    """Return whether a pattern is private or extended on the server, but not in a receipt."""
+
+    def privacy(routes: Mapping[str, str]) -> tuple[bool, bool]:
+        is_private = source_of_pattern(Routes.from_patterns(routes), pattern) == TEAM
+        return is_private, uploads_of(pattern) in routes
+
+    return privacy(own.routes) > privacy(returned.routes)
+
+
+def dropped(stored: TeamRules, serial: int, new: TeamRules) -> list[str]:
+    """Return the private names and blocks of a member that new rules lack, and do not lift.
+
+    A member checks this if the server does not vouch for the stored rules, which have the `serial`.
+    That happens if one of the two versions is from a dpip that made no receipts.
+    """
+    if stored.receipt is None and new.receipt is None:
+        return []  # such a server cannot say what it has lifted
+    later = (new.receipt and _unpack(new.receipt)) or Receipt(routes=new.routes)
+    # A serial is at least the time in milliseconds.
+    routes = lost_routes(Receipt(issued_at=serial / 1000, routes=stored.routes), later)
+    names = [project_of(pattern) for pattern, source in routes.items() if source == PRIVATE]
+    blocked = {ruling.subject.key for ruling in new.rulings if ruling.action is Action.BLOCK}
+    blocks = [
+        f"the block of {ruling.subject}"
+        for ruling in newer_rulings(stored.rulings, later.rulings)
+        if ruling.action is Action.BLOCK and ruling.subject.key not in blocked
+    ]
+    return [*(f"the private name {name}" for name in names), *blocks]

@@ -1,0 +1,188 @@
+"""A team's server that has gone back in time: it takes back what members return, and waits.
+
+`receipts.py` explains the idea, and decides what was lost. This module writes that to `state.db`,
+where it applies at once, and keeps a list for the owner until `dpip team resume` has shown it.
+Functions raise the errors of `State`.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.base.units import format_days
+from dpip.features.guard.rules import Action, moment
+from dpip.features.team import receipts
+from dpip.features.team.stored_rules import Teams
+from dpip.simple.routing import PRIVATE, TEAM, project_of
+from dpip.store import owner_log
+from dpip.store.owner_log import Entry, Step
+from dpip.store.restores import RESUME_HINT, WAITING
+
+if TYPE_CHECKING:
+    from dpip.features.guard.policy import GuardPolicy
+    from dpip.features.team.receipts import Receipt
+    from dpip.settings import Settings
+    from dpip.store.databases import Databases
+    from dpip.store.state import State
+
+log = logging.getLogger(__name__)
+_AUTHOR = "a member's copy of the rules"
+
+
+class Recovery(msgspec.Struct, frozen=True):
+    """What the owner of a server has not yet acknowledged with `dpip team resume`."""
+
+    is_waiting: bool
+    backup_created: float | None
+    """In seconds since the epoch, if it is known."""
+    taken_back: list[str]
+    """The lost changes that apply again."""
+    to_repeat: list[str]
+    """The lost changes that only the owner can make again."""
+    lost_cooldown: float
+    """The seconds of a longer cooldown that members have; 0 if there is none."""
+
+    def details(self) -> list[str]:
+        """Return what was lost, as lines for people."""
+        lines = [f"taken back: {text}" for text in self.taken_back]
+        if self.lost_cooldown:
+            cooldown = format_days(self.lost_cooldown)
+            lines.append(f"lost: a cooldown of {cooldown}, which `dpip team resume` sets again")
+        lines += [f"to repeat: {text}" for text in self.to_repeat]
+        lines = lines or ["So far, no member has returned anything that this node lacks."]
+        if self.backup_created is not None:
+            lines.insert(0, f"backup: made at {moment(self.backup_created)}")
+        return lines
+
+
+def pending(state: State) -> Recovery | None:
+    """Return what needs the owner's attention; None if nothing does."""
+    [(is_waiting, backup_created, cooldown)] = state.read(
+        "SELECT is_waiting, backup_created, lost_cooldown FROM team_recovery"
+    )
+    rows = state.read("SELECT description, is_taken_back FROM lost_changes ORDER BY description")
+    if not (is_waiting or rows or cooldown):
+        return None
+    taken_back = [text for text, is_taken_back in rows if is_taken_back]
+    to_repeat = [text for text, is_taken_back in rows if not is_taken_back]
+    return Recovery(bool(is_waiting), backup_created, taken_back, to_repeat, cooldown)
+
+
+def attention(state: State, settings: Settings) -> dict[str, Any]:
+    """Return what a server or a member has lost, as facts for `dpip status` and `dpip doctor`."""
+    return {
+        "recovery": msgspec.to_builtins(pending(state)),
+        "lacks_team_setting": not settings.team and state.has_team(),
+    }
+
+
+def resume_team(databases: Databases, seen: dict[str, Any], user: str) -> None:
+    """End the wait. `seen` is the `Recovery` that the owner is shown; what came since is kept."""
+    shown = msgspec.convert(seen, Recovery)
+    with databases.state.transaction() as database:
+        database.execute(
+            "UPDATE team_recovery SET is_waiting=0, backup_created=NULL, resumed_at=?",
+            (time.time(),),
+        )
+        database.execute(
+            "UPDATE team_recovery SET lost_cooldown=0 WHERE lost_cooldown=?", (shown.lost_cooldown,)
+        )
+        descriptions = [(text,) for text in (*shown.taken_back, *shown.to_repeat)]
+        database.executemany("DELETE FROM lost_changes WHERE description=?", descriptions)
+        owner_log.add(database, Step.RESUME, TEAM, user)
+
+
+def take_back(state: State, policy: GuardPolicy, returned: Receipt, own: Receipt) -> None:
+    """Merge a verified receipt into the state, whose present decisions are `own`.
+
+    The caller then has the node apply the routes and rules.
+    """
+    # Rules from before the last `resume` belong to a loss that the owner knows of already.
+    if state.write("UPDATE team_recovery SET is_waiting=1 WHERE resumed_at<?", returned.issued_at):
+        log.warning("%s: %s", WAITING, RESUME_HINT)
+    _take_names(state, returned, own)
+    _take_rulings(state, policy, returned)
+    _take_revocations(state, returned, own)
+    _note_settings(state, returned, own)
+    # This comes last: after a crash, the receipt is asked for again, and the rest is merged.
+    Teams(state).add_known_serial(returned.serial)
+
+
+def _take_names(state: State, returned: Receipt, own: Receipt) -> None:
+    lost = receipts.lost_routes(returned, own)
+    # Exceptions come first: once their prefix is private, a second attempt would not add them.
+    for pattern, source in sorted(lost.items(), key=lambda route: route[1] == PRIVATE):
+        name = project_of(pattern)
+        if source == PRIVATE:
+            kind = "private name" if name == pattern else "extended project"
+            _note(state, f"the {kind} {name}", is_taken_back=True)
+            _note(state, f"the uploads of {name}, or its route to another index, if it had any")
+        if source == PRIVATE and name == pattern:
+            state.set_route(pattern, source, _AUTHOR)
+        else:
+            # The name is public already. In the log, this would pass for a new step of the owner.
+            statement = "INSERT INTO routes (pattern, source) VALUES (?,?) ON CONFLICT DO NOTHING"
+            state.write(statement, pattern, source)
+    for pattern, at in returned.made_public.items():
+        if at <= own.made_public.get(pattern, 0.0):
+            continue
+        if receipts.is_more_private(pattern, own, returned):
+            _note(state, f"{pattern} was made public at {moment(at)}, and is private again")
+        # With this entry, an earlier receipt of another member does not bring the name back.
+        with state.transaction() as database:
+            detail = "made public before a restore; not repeated here"
+            owner_log.add_entry(database, Entry(at, Step.UNROUTE, pattern, _AUTHOR, detail))
+
+
+def _take_rulings(state: State, policy: GuardPolicy, returned: Receipt) -> None:
+    own = [*policy.log.latest(), *policy.rulings]
+    candidates = []
+    for ruling in receipts.newer_rulings(returned.rulings, own):
+        if policy.trusts(ruling.issuer):
+            candidates.append(ruling)
+        elif ruling.action is Action.BLOCK:
+            # The trust in its issuer was lost too. As the owner's block, it holds all the same.
+            candidates.append(msgspec.structs.replace(ruling, issuer=""))
+    for ruling in receipts.newer_rulings(candidates, own):
+        text = f"{ruling.action} {ruling.subject}" + (f" ({ruling.why})" if ruling.why else "")
+        if ruling.action is Action.UNBLOCK and ruling.at > time.time():
+            # The clock has gone back as well, so a block that looks older may be the later one.
+            _note(state, text)
+        else:
+            _note(state, text, is_taken_back=True)
+            policy.log.add(msgspec.structs.replace(ruling, by=_AUTHOR))
+
+
+def _take_revocations(state: State, returned: Receipt, own: Receipt) -> None:
+    names = dict(state.read("SELECT id, name FROM tokens"))
+    for token_id in returned.revoked.keys() - own.revoked.keys():
+        if name := names.get(token_id, ""):
+            _note(state, f"the revocation of the token {name} ({token_id})", is_taken_back=True)
+        with state.transaction() as database:
+            database.execute("DELETE FROM tokens WHERE id=?", (token_id,))
+            at = returned.revoked[token_id]
+            owner_log.add_entry(database, Entry(at, Step.REVOKE, token_id, _AUTHOR, name))
+
+
+def _note_settings(state: State, returned: Receipt, own: Receipt) -> None:
+    """List lost settings. They are in `config.toml`, which only commands write."""
+    if (cooldown := returned.cooldown) > own.cooldown:
+        statement = "UPDATE team_recovery SET lost_cooldown=? WHERE lost_cooldown<?"
+        state.write(statement, cooldown, cooldown)
+    if returned.feed_count > own.feed_count:
+        _note(state, "the setting osv_feeds had more feeds")
+    for name, entries in returned.lists.items():
+        if lost := [entry for entry in entries if entry not in own.lists.get(name, ())]:
+            _note(state, f"the setting {name} also had {', '.join(lost)}")
+
+
+def _note(state: State, description: str, *, is_taken_back: bool = False) -> None:
+    state.write(
+        "INSERT INTO lost_changes (description, is_taken_back) VALUES (?,?) ON CONFLICT DO NOTHING",
+        description,
+        int(is_taken_back),
+    )
