@@ -25,7 +25,7 @@ from dpip.client import changes, uv_caches
 from dpip.client.uv_caches import KnownCache
 from dpip.compose import build
 from dpip.features.team.overview import TeamOverview
-from dpip.features.team.stored_rules import Teams
+from dpip.features.team.stored_rules import Teams, leave_team
 from dpip.home import Home
 from dpip.node.core import TRAFFIC_MARK
 from dpip.settings import Settings
@@ -212,3 +212,19 @@ def test_a_commit_during_a_copy_does_not_tear_it(
         monkeypatch.setattr(shutil, "copyfile", interrupted)
         with copied(path, tmp_path) as copy:
             assert copy.execute("SELECT DISTINCT number FROM numbers").fetchall() == [(2,)]
+
+
+@pytest.mark.parametrize("leaving", [0, 1])
+def test_leaving_the_team_on_one_machine_ends_its_rules_on_the_others(
+    keeper: Path, leaving: int
+) -> None:
+    guest = guest_of(keeper, "guest")
+    homes = [keeper, guest]
+    for home in homes:
+        with Databases(home) as databases:
+            Teams(databases.state).keep("key", 1, {"acme": "team"}, b"{}", 0.0)
+    changes.change(homes[leaving], leave_team, user="alice")
+    for home in homes:
+        with Databases(home) as databases:
+            Teams(databases.state).choose("")
+        assert routes(home) == {}

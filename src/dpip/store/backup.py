@@ -111,7 +111,7 @@ def restore(
                 members = [member for member in archive if member.isfile()]
                 file.on_read = partial(_report, progress, source.stat().st_size, 0, source.name)
                 unpack_tar(archive, into, members)
-            if Home(into).has_state():
+            if Home(into).state.exists():
                 with suppress(HomeTooOld), closing(State(into)) as state:
                     note_restore(state, None)
             if home.exists():

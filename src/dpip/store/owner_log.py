@@ -35,7 +35,7 @@ class Step(enum.StrEnum):
 MAKING_PUBLIC = (Step.UNROUTE, Step.EXTEND, Step.GIVE_BACK)
 
 
-class Entry(NamedTuple):
+class LoggedStep(NamedTuple):
     """One step. `at` is in seconds since the epoch, and `author` is a user of the machine."""
 
     at: float
@@ -49,10 +49,10 @@ def add(
     database: sqlite3.Connection, step: Step, subject: str, author: str, detail: str = ""
 ) -> None:
     """Log a step that is taken now."""
-    add_entry(database, Entry(time.time(), step, subject, author, detail))
+    add_entry(database, LoggedStep(time.time(), step, subject, author, detail))
 
 
-def add_entry(database: sqlite3.Connection, entry: Entry) -> None:
+def add_entry(database: sqlite3.Connection, entry: LoggedStep) -> None:
     """Log a step, unless the log has it already."""
     database.execute(
         "INSERT INTO owner_log (at, step, subject, author, detail) VALUES (?,?,?,?,?)"

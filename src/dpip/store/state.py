@@ -162,11 +162,11 @@ class State:
             database.execute("DELETE FROM routes WHERE pattern=?", (pattern,))
             owner_log.add(database, step, pattern, user, "route removed")
 
-    def logged(self, *steps: Step) -> list[owner_log.Entry]:
+    def logged(self, *steps: Step) -> list[owner_log.LoggedStep]:
         """Return the entries of the owner's log about some kinds of steps, oldest first."""
         marks = ",".join("?" * len(steps))
         query = f"SELECT at, step, subject, author, detail FROM owner_log WHERE step IN ({marks})"
-        return [owner_log.Entry(*row) for row in self.read(f"{query} ORDER BY at", *steps)]
+        return [owner_log.LoggedStep(*row) for row in self.read(f"{query} ORDER BY at", *steps)]
 
     def routing_table(self) -> dict[str, str]:
         """Return all routes in force: the team's, then uploads, then the owner's."""

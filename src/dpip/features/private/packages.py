@@ -372,7 +372,7 @@ class PrivatePackages:
             return str(database.execute(query, (entry.filename,)).fetchone()[0])
 
 
-def _concerns(entry: owner_log.Entry, project: str) -> bool:
+def _concerns(entry: owner_log.LoggedStep, project: str) -> bool:
     """Return whether a step is about a project, or about a prefix of its name."""
     if entry.step not in {Step.ROUTE, *owner_log.MAKING_PUBLIC}:
         return False

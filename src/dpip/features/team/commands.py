@@ -252,9 +252,10 @@ def _remove_logins(record: setup.SetupRecord) -> list[str]:
 
 
 def _has_rules_of_team(home: Path) -> bool:
-    if Home(home).has_state():
-        with suppress(HomeTooOld), Databases(home) as databases:
-            return databases.state.has_team()
+    with suppress(HomeTooOld):
+        if Home(home).has_state():
+            with Databases(home) as databases:
+                return databases.state.has_team()
     return False
 
 

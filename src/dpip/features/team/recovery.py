@@ -19,7 +19,7 @@ from dpip.features.team import receipts
 from dpip.features.team.stored_rules import Teams
 from dpip.simple.routing import PRIVATE, TEAM, project_of
 from dpip.store import owner_log
-from dpip.store.owner_log import Entry, Step
+from dpip.store.owner_log import LoggedStep, Step
 from dpip.store.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
@@ -135,7 +135,7 @@ def _take_names(state: State, returned: Receipt, own: Receipt) -> None:
         # With this entry, an earlier receipt of another member does not bring the name back.
         with state.transaction() as database:
             detail = "made public before a restore; not repeated here"
-            owner_log.add_entry(database, Entry(at, Step.UNROUTE, pattern, _AUTHOR, detail))
+            owner_log.add_entry(database, LoggedStep(at, Step.UNROUTE, pattern, _AUTHOR, detail))
 
 
 def _take_rulings(state: State, policy: GuardPolicy, returned: Receipt) -> None:
@@ -165,7 +165,7 @@ def _take_revocations(state: State, returned: Receipt, own: Receipt) -> None:
         with state.transaction() as database:
             database.execute("DELETE FROM tokens WHERE id=?", (token_id,))
             at = returned.revoked[token_id]
-            owner_log.add_entry(database, Entry(at, Step.REVOKE, token_id, _AUTHOR, name))
+            owner_log.add_entry(database, LoggedStep(at, Step.REVOKE, token_id, _AUTHOR, name))
 
 
 def _note_settings(state: State, returned: Receipt, own: Receipt) -> None:
