@@ -26,10 +26,12 @@ from dpip.simple.archive_metadata import describe
 from dpip.simple.model import File
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, project_of
+from dpip.store import owner_log
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.content_store import ipfs_errors, open_uploads
 from dpip.store.home_check import check_home
+from dpip.store.owner_log import Step
 from dpip.store.restores import note_restore
 from dpip.store.state import State, StateLost
 from dpip.store.state_schema import FORMAT
@@ -94,8 +96,12 @@ def _fill(
     state: State, home: Home, user: str, progress: Callable[[int, int, str], object]
 ) -> Recovered:
     if home.state.exists():
+        # Without `known_serials`, a team's server asks each member to return its rules.
+        tables = [table for table in FORMAT.tables if table != "known_serials"]
         with state.connection() as connection:
-            salvage(home.state, connection, FORMAT.tables)
+            salvage(home.state, connection, tables)
+    with state.transaction() as database:
+        owner_log.add(database, Step.RECOVER, Home.state.name, user, "routes may be missing")
     store = open_uploads(home.root)
     private = PrivatePackages(state)
     with closing(Catalog(home.catalog)) as catalog:
