@@ -19,7 +19,7 @@ from dpip.base.config_lines import add_more, append, restore
 from dpip.base.system.places import uv_configuration
 from dpip.client.ipc.owner import with_token
 from dpip.client.project_indexes import PROXIED_INDEX
-from dpip.client.setup import ConfigChange, read, toml_change
+from dpip.client.setup import ConfigChange, poetry_file, read, toml_change
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from dpip.base.invitation import Invitation
 
 UV_LOGIN = "uv's login"
+POETRY_LOGIN = "poetry's login"
 
 
 def login_url(team: Invitation) -> str:
@@ -47,7 +48,15 @@ def with_logins(
     if all(each.path != path for each in changes) and (path.is_file() or not path.exists()):
         changes.append(ConfigChange(UV_LOGIN, path, restore(read(path))))
     changes = [_for_uv(each, team) if each.path == path else each for each in changes]
-    return [_for_poetry(each, team) if each.tool == "poetry" else each for each in changes]
+    # A poetry without the plugin for mirrors cannot use the member's node, but needs the token too.
+    path = poetry_file(environ)
+    is_left_out = any(each.tool == "poetry" and each.path is None for each in changes)
+    if is_left_out and (path.is_file() or not path.exists()):
+        changes.append(ConfigChange(POETRY_LOGIN, path, restore(read(path))))
+    return [
+        _for_poetry(each, team) if each.tool in {"poetry", POETRY_LOGIN} else each
+        for each in changes
+    ]
 
 
 def _for_uv(change: ConfigChange, team: Invitation) -> ConfigChange:
@@ -62,11 +71,11 @@ def _for_poetry(change: ConfigChange, team: Invitation) -> ConfigChange:
     if change.path is None:
         return change
     # poetry takes the login of the first repository that has the same URL as a source.
-    values = {
-        "repositories.dpip-team.url": team.private_url,
-        "http-basic.dpip-team.username": "__token__",
-        "http-basic.dpip-team.password": team.token,
-    }
+    values = {}
+    for name, url in {"dpip-team": team.private_url, "dpip-team-simple": team.index_url}.items():
+        values[f"repositories.{name}.url"] = url
+        values[f"http-basic.{name}.username"] = "__token__"
+        values[f"http-basic.{name}.password"] = team.token
     quoted = {key: json.dumps(value) for key, value in values.items()}
     return _if_valid(change, add_more(change.text, "", quoted))
 

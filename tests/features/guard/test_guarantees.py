@@ -1,4 +1,4 @@
-"""Each cell of the table of guarantees, with real pip and uv.
+"""Each cell of the table of guarantees, with real pip, uv and poetry.
 
 A cell has a project of its own, with one release. First the user works with plain tools and without
 any rule, which fills the caches. Then the rules are made, and each cell's command is tried.
@@ -90,6 +90,8 @@ class Case:
             self._command = self._packed()
         elif self.cell.way in {Way.INSTALL, Way.PIP}:
             self._command = self._with_pip()
+        elif self.cell.way is Way.POETRY:
+            self._command = self._with_poetry()
         else:
             self._command = self._with_uv()
 
@@ -148,6 +150,33 @@ class Case:
                 self._install_earlier()
                 return (*install, self.name)
         return (*install, "--target", "site", *self._requirement())
+
+    def _with_poetry(self) -> Sequence[str]:
+        poetry = str(require("poetry"))
+        source = "[[tool.poetry.source]]"
+        lines = [
+            "[project]\nname = 'x'\nversion = '0'\nrequires-python = '>=3.11'",
+            "[tool.poetry]\npackage-mode = false",
+            f"{source}\nname = 'team'\nurl = '{os.environ['DPIP_NODE']}/private/'",
+            f"{source}\nname = 'PyPI'\npriority = 'supplemental'",
+            f"{source}\nname = 'extra'\nurl = '{self._extra}'\npriority = 'supplemental'",
+        ]
+        self._write("pyproject.toml", "\n".join(lines))
+        venv.create(self._folder / ".venv", symlinks=True)
+        match self.cell.source:
+            case Source.INDEX | Source.EXTRA_INDEX:
+                return (poetry, "add", self.name)
+            case Source.URL:
+                return (poetry, "add", self._url)
+            case Source.LOCAL:
+                return (poetry, "add", self._local_file())
+            case Source.LOCK | Source.EXTRA_LOCK:
+                self._run(poetry, "add", "--lock", self.name)
+            case _:
+                self._run(poetry, "add", self.name)
+        if self.cell.source is Source.OTHER_CACHE:
+            venv.create(self._folder / ".venv", symlinks=True, clear=True)
+        return (poetry, "install")
 
     def _requirement(self) -> Sequence[str]:
         match self.cell.source:
@@ -277,6 +306,7 @@ def _part(way: Way, *rules: RuleKind, mark: str) -> object:
         _part(Way.INSTALL, RuleKind.BLOCK, mark="process"),
         _part(Way.INSTALL, RuleKind.HASH, RuleKind.COOLDOWN, RuleKind.PRIVATE, mark="full"),
         _part(Way.PIP, mark="full"),
+        *(_part(Way.POETRY, rule, mark="full") for rule in RuleKind),
         _part(Way.PACKED, mark="full"),
     ],
 )
@@ -294,7 +324,7 @@ def test_without_rules_each_command_gets_its_release(cells: list[Cell], index: C
 
 
 def test_the_commands_of_dpip_have_no_gap() -> None:
-    assert {cell.way for cell in gaps()} == {Way.PIP, Way.UV, Way.PACKED}
+    assert {cell.way for cell in gaps()} == {Way.PIP, Way.UV, Way.POETRY, Way.PACKED}
 
 
 def test_each_gap_is_named() -> None:

@@ -67,3 +67,23 @@ def test_doctor_finds_why_a_project_lacks_the_teams_packages(
     routes = Routes.from_patterns({"acme-*": TEAM})
     found = problems_in(tmp_path, settings_of_uv(tmp_path, login), INVITATION, routes)
     assert [problem in each for each in found] == ([True] if problem else [])
+
+
+@pytest.mark.parametrize(
+    ("tool", "sources", "is_safe"),
+    [
+        ("poetry", "{url = 'NODE/private/'}, {name = 'PyPI', priority = 'supplemental'}", True),
+        ("poetry", "{url = 'NODE/private/'}, {name = 'PyPI'}", False),
+        ("poetry", "{url = 'NODE/simple/'}", True),
+        ("poetry", "{url = 'NODE/simple/'}, {name = 'PyPI', priority = 'supplemental'}", False),
+        ("pdm", "{name = 'pypi', url = 'NODE/simple/'}", True),
+        ("pdm", "{name = 'team', url = 'NODE/private/'}", False),
+    ],
+)
+def test_doctor_finds_sources_that_let_a_stranger_in(
+    tmp_path: Path, tool: str, sources: str, is_safe: bool
+) -> None:
+    text = f"{NEEDS}[tool.{tool}]\nsource = [{sources.replace('NODE', INVITATION.url)}]"
+    (tmp_path / "pyproject.toml").write_text(text)
+    problems = problems_in(tmp_path, {}, INVITATION, Routes.from_patterns({"acme-*": TEAM}))
+    assert ["from another source" in each for each in problems] == ([] if is_safe else [True])

@@ -48,6 +48,7 @@ class Way(enum.StrEnum):
     RUN = "dpip run"
     PIP = "plain pip"
     UV = "plain uv"
+    POETRY = "plain poetry"
     PACKED = "packed application"
 
 
@@ -71,42 +72,42 @@ _NO, _TOLD, _OPEN = Outcome.REFUSED, Outcome.REPORTED, Outcome.NOT_GUARDED
 _Row = tuple[Outcome | None, ...]
 """An outcome for each `Way`; None where the case does not arise."""
 _BLOCKS: dict[Source, _Row] = {
-    Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   None),
-    Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
-    Source.CHOSEN:      (_NO,   _NO,   _OPEN, _OPEN, None),
-    Source.URL:         (_NO,   _NO,   _OPEN, _OPEN, None),
-    Source.LOCK:        (_NO,   _NO,   _NO,   _NO,   _NO),
-    Source.EXTRA_LOCK:  (_NO,   _NO,   _OPEN, _OPEN, None),
-    Source.UV_CACHE:    (None,  _NO,   None,  _NO,   None),
-    Source.KEPT:        (None,  _NO,   None,  _NO,   None),
-    Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, None),
-    Source.LOCAL:       (_TOLD, _TOLD, _OPEN, _OPEN, _NO),
-    Source.INSTALLED:   (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN),
+    Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   _OPEN, None),
+    Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, _OPEN, None),
+    Source.CHOSEN:      (_NO,   _NO,   _OPEN, _OPEN, None,  None),
+    Source.URL:         (_NO,   _NO,   _OPEN, _OPEN, _OPEN, None),
+    Source.LOCK:        (_NO,   _NO,   _NO,   _NO,   _OPEN, _NO),
+    Source.EXTRA_LOCK:  (_NO,   _NO,   _OPEN, _OPEN, _OPEN, None),
+    Source.UV_CACHE:    (None,  _NO,   None,  _NO,   None,  None),
+    Source.KEPT:        (None,  _NO,   None,  _NO,   None,  None),
+    Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
+    Source.LOCAL:       (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, _NO),
+    Source.INSTALLED:   (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, _OPEN),
 }  # fmt: skip
 _COOLDOWN: dict[Source, _Row] = {
-    Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   None),
-    Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
-    Source.CHOSEN:      (_NO,   _NO,   _OPEN, _OPEN, None),
-    Source.URL:         (_TOLD, _TOLD, _OPEN, _OPEN, None),
-    Source.LOCK:        (_TOLD, _TOLD, _NO,   _OPEN, None),
-    Source.EXTRA_LOCK:  (_TOLD, _TOLD, _OPEN, _OPEN, None),
-    Source.UV_CACHE:    (None,  _TOLD, None,  _OPEN, None),
-    Source.KEPT:        (None,  _TOLD, None,  _OPEN, None),
-    Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, None),
-    Source.LOCAL:       (_TOLD, _TOLD, _OPEN, _OPEN, None),
+    Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   _OPEN, None),
+    Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, _OPEN, None),
+    Source.CHOSEN:      (_NO,   _NO,   _OPEN, _OPEN, None,  None),
+    Source.URL:         (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
+    Source.LOCK:        (_TOLD, _TOLD, _NO,   _OPEN, _OPEN, None),
+    Source.EXTRA_LOCK:  (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
+    Source.UV_CACHE:    (None,  _TOLD, None,  _OPEN, None,  None),
+    Source.KEPT:        (None,  _TOLD, None,  _OPEN, None,  None),
+    Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
+    Source.LOCAL:       (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
 }  # fmt: skip
 _PRIVATE: dict[Source, _Row] = {
-    Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   None),
-    Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, None),
-    Source.CHOSEN:      (_TOLD, _TOLD, _OPEN, _OPEN, None),
-    Source.URL:         (_TOLD, _TOLD, _OPEN, _OPEN, None),
-    Source.LOCK:        (_NO,   _NO,   _NO,   _NO,   None),
-    Source.EXTRA_LOCK:  (_NO,   _TOLD, _OPEN, _OPEN, None),
-    Source.UV_CACHE:    (None,  _NO,   None,  _NO,   None),
-    Source.KEPT:        (None,  _NO,   None,  _NO,   None),
-    Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, None),
-    Source.LOCAL:       (_TOLD, _TOLD, _OPEN, _OPEN, None),
-    Source.INSTALLED:   (_TOLD, _TOLD, _OPEN, _OPEN, None),
+    Source.INDEX:       (_NO,   _NO,   _NO,   _NO,   _NO,   None),
+    Source.EXTRA_INDEX: (_NO,   _NO,   _OPEN, _OPEN, _NO,   None),
+    Source.CHOSEN:      (_TOLD, _TOLD, _OPEN, _OPEN, None,  None),
+    Source.URL:         (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
+    Source.LOCK:        (_NO,   _NO,   _NO,   _NO,   _OPEN, None),
+    Source.EXTRA_LOCK:  (_NO,   _TOLD, _OPEN, _OPEN, _OPEN, None),
+    Source.UV_CACHE:    (None,  _NO,   None,  _NO,   None,  None),
+    Source.KEPT:        (None,  _NO,   None,  _NO,   None,  None),
+    Source.OTHER_CACHE: (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
+    Source.LOCAL:       (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
+    Source.INSTALLED:   (_TOLD, _TOLD, _OPEN, _OPEN, _OPEN, None),
 }  # fmt: skip
 _ROWS = {
     RuleKind.BLOCK: _BLOCKS,

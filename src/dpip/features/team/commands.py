@@ -152,10 +152,14 @@ def _join(args: argparse.Namespace) -> Result:
         lines += setup.describe({k: v for k, v in done.items() if k != "service"}, dry_run=False)
     if done and invitation.token in read(uv_configuration("user", os.environ)):
         lines.append(
-            "The settings of uv, and of poetry if it is set up, now have the token of the"
+            "The settings of uv, and of poetry if it is installed, now have the token of the"
             " invitation: do not share those files."
         )
     lines.append(f"For private packages in a project, name this index: {invitation.private_url}")
+    lines.append(
+        "`dpip doctor` shows how in the project's folder. Do not give it to pip or pdm as an extra"
+        " index: they would also ask PyPI for your private names."
+    )
     lines += gap_lines()
     if answer.index and answer.index != index_id(index_root(own_index) or ""):
         lines.append(

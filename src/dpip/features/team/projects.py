@@ -17,7 +17,7 @@ from dpip.simple.routing import TEAM
 from dpip.store.routing_table import routes_at
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
@@ -56,7 +56,12 @@ def problems_in(
         elif index_root(index) == index_root(team.private_url) and not routes.extends(name):
             remedy = f"run `uv lock --upgrade-package {name}`"
             yield f"uv.lock has {name} from the team's index, which gave it back: {remedy}"
-    if not is_named or table(pyproject, "tool", "poetry"):
+    if not is_named:
+        return
+    if (tool := _tool_of(folder)) != "uv":
+        is_safe = _is_poetry_safe if tool == "poetry" else _is_pdm_safe
+        if not is_safe(rows(table(pyproject, "tool", tool), "source"), team):
+            yield f"{tool} may take a private name from another source: {_remedy(folder, team)}"
         return
     documents = uv_documents(folder, environ).values()
     urls = {str(row.get("url")) for document in documents for row in rows(document, "index")}
@@ -69,10 +74,48 @@ def problems_in(
         yield "index-strategy makes uv ask the public index for private names too: unset it"
 
 
+def _tool_of(folder: Path) -> str:
+    """Return "poetry", "pdm" or "uv": the tool that installs the project in a folder."""
+    tools = table(read_toml(folder / "pyproject.toml"), "tool")
+    if table(tools, "poetry") or (folder / "poetry.lock").exists():
+        return "poetry"
+    # A project of any tool may have settings for pdm's build backend.
+    return "pdm" if "source" in table(tools, "pdm") or (folder / "pdm.lock").exists() else "uv"
+
+
+def _is_poetry_safe(sources: Iterable[dict[str, Any]], team: Invitation) -> bool:
+    """Return whether poetry asks no other source for a private name, with or without a token."""
+    priorities = {
+        index_root(str(row.get("url"))): row.get("priority", "primary")
+        for row in sources
+        if row.get("priority") != "explicit"
+    }
+    primary = [url for url, priority in priorities.items() if priority != "supplemental"]
+    if primary == [index_root(team.index_url)]:
+        # Without a token, `/simple/` answers 404 for a private name.
+        return len(priorities) == 1
+    return primary == [index_root(team.private_url)]
+
+
+def _is_pdm_safe(sources: Iterable[dict[str, Any]], team: Invitation) -> bool:
+    """Return whether pdm has no source but the team's. It ignores the errors of a source."""
+    urls = {str(row.get("name")): str(row.get("url")) for row in sources}
+    return "pypi" in urls and all(_is_of_team(url, team) for url in urls.values())
+
+
 def _remedy(folder: Path, team: Invitation) -> str:
     """Return how a project names the team's index."""
-    if table(read_toml(folder / "pyproject.toml"), "tool", "poetry"):
-        return f"run `poetry source add team {team.private_url}`"
+    tool = _tool_of(folder)
+    if tool == "poetry":
+        return (
+            f"run `poetry source add team {team.private_url}`, and make every other source"
+            " supplemental, as with `poetry source add --priority supplemental PyPI`"
+        )
+    if tool == "pdm":
+        return (
+            f'give pyproject.toml only one [[tool.pdm.source]], with name = "pypi" and'
+            f' url = "{team.index_url}"'
+        )
     return (
         f'add [[tool.uv.index]] with name = "team" and url = "{team.private_url}" to'
         " pyproject.toml, without `explicit`"

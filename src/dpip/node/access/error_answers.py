@@ -11,12 +11,22 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.base.errors import DpipError
+from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
 from dpip.base.http.urls import without_urls
 from dpip.simple.repository import LoginRequired, status_of
 
 if TYPE_CHECKING:
-    from dpip.base.errors import DpipError
+    from starlette.requests import Request
+
+
+class PoetryLoginRequired(DpipError):
+    """poetry has sent no valid token. It gets HTTP 409, because it would ignore a 401."""
+
+    slug = "poetry-login-required"
+    http_status = 409
+    default_hint = "run `dpip join`, or `poetry config http-basic.SOURCE __token__ TOKEN`"
 
 
 def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:
@@ -36,6 +46,19 @@ def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:
     response = ErrorResponse(error, body, status_of(error), reason=message)
     response.headers.update(headers)
     return response
+
+
+def stopping_poetry(error: DpipError, request: Request) -> DpipError:
+    """Return the error that the client of a request gets in place of `error`.
+
+    poetry takes 401, 403 and 404 to mean that a source does not have a project, and goes on to the
+    next one, where a stranger may own the name. It sends its credentials without being asked for
+    them, so it has no use for a 401.
+    """
+    is_poetry = (header(request, b"user-agent") or "").startswith("poetry/")
+    if is_poetry and request.method == "GET" and isinstance(error, LoginRequired):
+        return PoetryLoginRequired(error.message)
+    return error
 
 
 def _has_urls(error: DpipError) -> bool:

@@ -12,7 +12,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import open_resources
 from dpip.base.handlers.responses import ErrorResponse
 from dpip.client.ipc.relay_protocol import PASS_THROUGH
-from dpip.node.access.error_answers import error_response
+from dpip.node.access.error_answers import error_response, stopping_poetry
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
@@ -83,6 +83,7 @@ class RequestMonitor:
                 # The server closes the connection, because the response is incomplete.
                 self._note_broken_off(path, error)
             else:
+                error = stopping_poetry(error, request)
                 await deliver(error_response(error, for_owner=self._is_owner(request)))
         finally:
             seconds = time.perf_counter() - began
