@@ -81,7 +81,7 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
         page_sources=[private.source, *team.page_sources],
         upstream_layers=[mirror, followed],
         page_copies=team.copies,
-        page_filters=[guard.page_filter],
+        page_filters=[followed, guard.page_filter],
         file_sources=[peers.exchange, *team.copies],
         peers=peers.network,
         metadata_peers=peers.exchange.metadata,

@@ -131,6 +131,12 @@ class Proxy:
                 for_all_names = index.for_all_names or known.get(index.url, False)
                 self.extra[place] = known | {index.url: for_all_names}
 
+    def indexes_for_all_names(self) -> tuple[str, ...]:
+        """Return the URLs of the extra indexes that tools ask for every project."""
+        # A copy, because another thread may add a host.
+        urls = {url for known in self.extra.copy().values() for url in known if known[url]}
+        return tuple(sorted(urls))[:MAX_READ_FROM]
+
     def close(self) -> None:
         """Refuse further connections, and those that are waiting."""
         self.closed.set()

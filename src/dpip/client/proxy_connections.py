@@ -353,6 +353,7 @@ def _for_node(
             named.is_direct,
             proxy.named_files.link_pages,
             proxy.locked.are_public,
+            proxy.indexes_for_all_names(),
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):

@@ -44,7 +44,7 @@ class Extensions:
     page_copies: Sequence[PageCopies] = ()
     """Who is asked for a page of upstream before upstream is."""
     page_filters: Sequence[PageFilter] = ()
-    """What removes files from a page on its way out."""
+    """What adds files to a page on its way out, or removes some, in this order."""
 
     # Files
     file_sources: Sequence[BlobSource] = ()

@@ -17,11 +17,12 @@ from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, project_of
 from dpip.store.routing_table import RoutingTable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from dpip.cache.pages.freshness import FreshnessPolicy
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.settings import Settings
+    from dpip.simple.page import Page
     from dpip.store.stores import Stores
 
 StandInFiles = frozenset[tuple[str, str | None]]
@@ -39,6 +40,8 @@ class NamedSource:
     """None if all its files are stored in the home."""
     url: str = ""
     """The URL, ending in `/simple/`, by which projects name it as an index; "" if there is none."""
+    check_access: Callable[[], None] = lambda: None
+    """Raises DpipError if the source refuses this node, which then hears of no new names."""
 
     def path_of(self, url: str) -> str | None:
         """Return the path of a URL of this source, below `/simple/`, `/private/` or `/files/`."""
@@ -95,6 +98,15 @@ class UpstreamLayer:
     def with_files(self, files: FileFetcher) -> FileFetcher:
         """Return the same for files."""
         return files
+
+    async def yield_to(
+        self, page: Page, is_listed_elsewhere: Callable[[], Awaitable[bool]]
+    ) -> Page:
+        """Return a page for a command with extra indexes, whose releases it must not displace.
+
+        `is_listed_elsewhere` asks them whether they have the project.
+        """
+        return page
 
     async def has_closed(self, name: str) -> bool:
         """Return whether no other index may be asked for a name. Raises UpstreamUnavailable."""

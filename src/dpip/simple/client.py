@@ -94,6 +94,8 @@ class Fetched:
     validators: Validators
     left_out: Mapping[str, str] = field(default_factory=dict)
     stale: bool = False
+    is_outage: bool = field(default=False, kw_only=True)
+    """The index cannot be reached, so the page may list files that cannot be downloaded."""
     index_url: str = field(default="", compare=False)
     response: PageResponse | None = field(default=None, compare=False)
     decoded: Project | None = field(default=None, compare=False)

@@ -161,7 +161,9 @@ def keep_yanked(page: Project, other: Project) -> Project:
 
     Copies with the same serial may differ, because caches in front of an index return old pages.
     """
-    reasons = {file.filename: file.yanked for file in other.files if file.yanked is not None}
+    # The serial says nothing about a file that a snapshot or a followed index has added.
+    of_index = (file for file in other.files if not file.url.startswith("ipfs://"))
+    reasons = {file.filename: file.yanked for file in of_index if file.yanked is not None}
     files = (
         msgspec.structs.replace(file, yanked=reasons[file.filename])
         if file.yanked is None and file.filename in reasons

@@ -110,6 +110,14 @@ class _Lookup:
     def name(self) -> str:
         return self.request.name
 
+    @property
+    def is_patient(self) -> bool:
+        """Whether to wait for an index that is only slow, rather than serve the stored page."""
+        etag = self.stored.record.etag if self.stored else None
+        # With snapshots, a page that is not current may have their files in place of the index's.
+        is_unconfirmed = self.client.health.is_optional() and not self.client.is_current(etag)
+        return self.client.is_tool or is_unconfirmed
+
 
 class PageCache:
     """The pages of one source in the catalog of one index.
@@ -257,7 +265,7 @@ class PageCache:
         client = lookup.client
         has_fallback = self._fallback(lookup) is not None
         silent = NoResponse(f"the index does not respond for {lookup.name!r}", retry_after=0)
-        if has_fallback and client.health.is_silent(patient=client.is_tool):
+        if has_fallback and client.health.is_silent(patient=lookup.is_patient):
             return self._during_outage(lookup, otherwise=silent)
         task = self._join_or_start(lookup)
         if has_fallback:
@@ -266,7 +274,7 @@ class PageCache:
             # A client that leaves does not cancel a request that others may wait for.
             await asyncio.wait([task])
         if not task.done():
-            if not client.health.is_silent(patient=client.is_tool):
+            if not client.health.is_silent(patient=lookup.is_patient):
                 # The index answers others, so its files can be downloaded.
                 return replace(self._page(lookup.stored), is_stale=True)
             # The connection may be dead, so the next request gets a new one.
@@ -303,7 +311,9 @@ class PageCache:
             return
         # The time that it takes to ask pip which index is upstream is not the index's.
         await client.prepare()
-        await client.health.wait_for(task, self._timeouts.stored_page)
+        await client.health.wait_for(
+            task, None if lookup.is_patient else self._timeouts.stored_page
+        )
 
     def _on_done(self, lookup: _Lookup, running: _Running) -> None:
         """Forget a finished request, and count it if it has failed."""
@@ -404,7 +414,7 @@ class PageCache:
             # The index is a node that cannot reach its own index, and may hide files meanwhile.
             self._expired.add(name)
         cookies = answer.response.cookies if answer.response else ()
-        return replace(page, is_stale=answer.stale, cookies=cookies)
+        return replace(page, is_stale=answer.stale, is_outage=answer.is_outage, cookies=cookies)
 
     async def _confirm(self, lookup: _Lookup, _: Fetched) -> Page:
         """Store that a page has not changed."""

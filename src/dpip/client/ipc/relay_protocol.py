@@ -46,6 +46,8 @@ class RelayContext(NamedTuple):
     write down the true source.
 
     `are_hashes_public`: peers may be asked for the `LOCKED_HASHES`, see `client/locked_hashes.py`.
+
+    `extra_indexes` are those on any host that the command asks for every project.
     """
 
     scheme: str
@@ -60,6 +62,7 @@ class RelayContext(NamedTuple):
     is_direct: bool = False
     link_pages: tuple[str, ...] = ()
     are_hashes_public: bool = False
+    extra_indexes: tuple[str, ...] = ()
 
 
 def plan_headers(indexes: Iterable[str]) -> dict[str, str]:

@@ -11,14 +11,19 @@ import logging
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.http.urls import without_credentials
+from dpip.features.private.packages import PrivatePackages
 from dpip.simple.repository import ProjectNotFound
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes
+from dpip.simple.upload import UploadForbidden
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from dpip.cache.configured import ConfiguredIndex
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
+    from dpip.store.state import State
 
 log = logging.getLogger(__name__)
 NOT_CHECKED = "upstream's list of projects is not available, so a public name may be taken"
@@ -58,6 +63,28 @@ async def has_project(upstream: ConfiguredIndex, databases: Databases, name: str
         log.info("no page of %s: %s", name, error.message)
     stored = await asyncio.to_thread(lambda: databases.catalog.page_record(name))
     return True if stored and stored.source == DEFAULT_SOURCE and not stored.absent else None
+
+
+def is_served(catalog: Catalog, name: str) -> bool:
+    """Return whether the home has a page of a project from another source than its uploads."""
+    page = catalog.page_record(name)
+    return page is not None and not page.absent and page.source != PRIVATE
+
+
+def check_route(state: State, name: str) -> None:
+    """Raise UploadForbidden if the owner has routed a project to another source."""
+    routes = Routes.from_patterns(state.routes())
+    source = routes.source_of(name)
+    is_ours = PrivatePackages(state).has_project(name)
+    if source == PRIVATE:
+        return
+    if name in routes.names or (source != DEFAULT_SOURCE and not is_ours):
+        raise UploadForbidden(
+            f"{name!r} is routed to {without_credentials(source)}",
+            hint=ways_on(name)
+            if source == DEFAULT_SOURCE
+            else f"run `dpip rules route set {name} private` first",
+        )
 
 
 def ways_on(name: str) -> str:

@@ -19,13 +19,19 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import without_credentials
 from dpip.features.private.packages import format_time
-from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
+from dpip.features.private.public_names import (
+    NOT_CHECKED,
+    check_route,
+    is_served,
+    listed_by,
+    ways_on,
+)
 from dpip.home import disk_errors
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.archive_metadata import describe
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes, uploads_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
 from dpip.simple.upload import FileExists, Upload, UploadForbidden
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.uploads import NewFile
@@ -63,7 +69,7 @@ class PrivateUploads:
         name, filename, warning = upload.distribution.name, upload.distribution.filename, ""
         self._check_team(name)
         if not self._routes().extends(name):
-            self._check_route(name)
+            check_route(self._state, name)
             warning = "" if upload.is_named else await self._check_not_public(name)
         elif release_key(filename) in await self._of_upstream(name):
             # Not FileExists, which `twine upload --skip-existing` takes for a success.
@@ -172,27 +178,12 @@ class PrivateUploads:
                 f"{name!r} comes only from the team's node", hint="publish it there"
             )
 
-    def _check_route(self, name: str) -> None:
-        """Raise UploadForbidden if the owner has routed a project to another source."""
-        routes = Routes.from_patterns(self._state.routes())
-        source, is_ours = routes.source_of(name), self._private.has_project(name)
-        if source == PRIVATE:
-            return
-        if name in routes.names or (source != DEFAULT_SOURCE and not is_ours):
-            raise UploadForbidden(
-                f"{name!r} is routed to {without_credentials(source)}",
-                hint=ways_on(name)
-                if source == DEFAULT_SOURCE
-                else f"run `dpip rules route set {name} private` first",
-            )
-
     async def _check_not_public(self, name: str) -> str:
         """Raise UploadForbidden if an upload would take a name from upstream; return a warning."""
         if self._routes().source_of(name) != DEFAULT_SOURCE:
             return ""
-        page = self._catalog.page_record(name)
-        is_served = page is not None and not page.absent and page.source != PRIVATE
-        public = {name} if is_served else await listed_by(self._upstream, [name])
+        is_known = is_served(self._catalog, name)
+        public = {name} if is_known else await listed_by(self._upstream, [name])
         if public is None:
             log.warning("upload of %s: %s", name, NOT_CHECKED)
             return NOT_CHECKED

@@ -116,7 +116,7 @@ async def compare(
                     report.problems.append(f"{name}: private or routed, so upstream was not asked")
                     continue
                 try:
-                    report.add(await index.listed_files(name), await _files(upstream, name))
+                    report.add(await index.listed_files(name), await upstream_files(upstream, name))
                 except DpipError as error:
                     report.problems.append(f"{name}: {error.message}")
                 progress(report.total, report.projects)
@@ -146,7 +146,8 @@ async def _open_newest(
     return index
 
 
-async def _files(upstream: PageFetcher, name: str) -> Sequence[File]:
+async def upstream_files(upstream: PageFetcher, name: str) -> Sequence[File]:
+    """Return the files on the page of a project; none if there is no such project."""
     try:
         page = (await upstream.fetch(name)).project
     except ProjectNotFound:

@@ -14,8 +14,10 @@ from dpip.features.published import merged
 from dpip.features.published.subscribed import PublishedIndex
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.unixfs import changed_entries
+from dpip.simple.model import Project
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from pathlib import Path
 
     from dpip.cache.pages.cache import PageCache
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
     from dpip.features.published.keep import Keeper
     from dpip.ipfs import CID, Blockstore
     from dpip.settings import Settings
+    from dpip.simple.model import File
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
@@ -50,21 +53,34 @@ class FollowedIndex(PublishedIndex):
         """Its files and upstream's, once `with_files` has merged them."""
         self._saved = merged.SavedListings(subscription.folder(home))
         # One for pages and files: if its pages have taken too long, its files do not wait either.
-        self._timeout = merged.PublisherTimeout(settings.timeouts.publisher)
+        self.timeout = merged.PublisherTimeout(settings.timeouts.publisher)
         self._compared: CID | None = None
         """The root at the last call of `expire_changed`."""
+
+    @property
+    def fills_gaps(self) -> bool:
+        """Whether it is a snapshot without `--only`, which adds only what upstream lacks."""
+        return bool(self.subscription.root) and not self.subscription.only
+
+    def note_copies(self, name: str, files: Sequence[File]) -> None:
+        """Save which files of a project may be downloaded from this snapshot. Blocks."""
+        listing = merged.IndexListing(Project(name, tuple(files)), etag="")
+        if listing != self._saved.get(name):
+            self._saved.put(name, listing)
 
     def with_pages(self, pages: PageFetcher, catalog: Catalog) -> PageFetcher:
         """Return pages with this index in front of them."""
         if self.subscription.only:
-            return merged.ClosedPages(self, pages, self._timeout)
-        return merged.MergedPages(self, pages, self._saved, catalog, self._timeout)
+            return merged.ClosedPages(self, pages, self.timeout)
+        if self.fills_gaps:
+            return pages  # `SnapshotPages` applies all snapshots together
+        return merged.MergedPages(self, pages, self._saved, catalog, self.timeout)
 
     def with_files(self, files: FileFetcher) -> FileFetcher:
         """Return files with the copies of this index in front of them."""
         if self.subscription.only:
             return files  # its pages have only its own URLs
-        self.merged_files = merged.MergedFiles(self, files, self._saved, self._timeout)
+        self.merged_files = merged.MergedFiles(self, files, self._saved, self.timeout)
         return self.merged_files
 
     def refused(self, name: str) -> dict[str, str]:

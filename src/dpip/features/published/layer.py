@@ -15,6 +15,8 @@ from dpip.features.published.indexes import Subscription, ipns_names
 from dpip.features.published.keep import Keeper
 from dpip.features.published.refresh_heads import refresh
 from dpip.features.published.remotes import open_remotes
+from dpip.features.published.snapshot_pages import SnapshotPages
+from dpip.features.published.snapshot_rules import for_exact_version, with_added
 from dpip.features.published.stand_ins import stand_in_files, stand_in_names
 from dpip.features.published.subscribed import CACHE, SCHEME
 from dpip.ipfs import CachedBlockstore, FailoverBlockstore
@@ -22,15 +24,19 @@ from dpip.ipfs.remote import GatewayBlockstore, in_thread
 from dpip.node.index import UpstreamLayer
 from dpip.node.monitoring.refusals import Explainer, Refusal
 from dpip.simple.repository import ProjectNotFound
+from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.content_store import splits_archives
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.ipfs import Blockstore
     from dpip.node.core import NodeCore
     from dpip.node.index import StandInFiles
     from dpip.settings import Settings
+    from dpip.simple.page import Page, PageRequest
     from dpip.store.catalog.file_records import FileRecord
 
 
@@ -49,6 +55,7 @@ class FollowedLayer(UpstreamLayer, Explainer):
             graph.dial,
             timeout=core.settings.timeouts.peer_block,
         )
+        self._snapshots: SnapshotPages | None = None
         self._closing = contextlib.AsyncExitStack()
         """Also has the indexes that were followed before, because downloads may still use them."""
         self.settings, self.indexes = core.settings, self._open(core.settings)
@@ -128,7 +135,32 @@ class FollowedLayer(UpstreamLayer, Explainer):
         """Return pages with those of the followed indexes in front of them."""
         for index in reversed(self.indexes):
             pages = index.with_pages(pages, self._core.stored.catalog)
-        return pages
+        self._snapshots = None
+        if any(index.fills_gaps for index in self.indexes):
+            self._snapshots = SnapshotPages(self.indexes, pages, self._core.stored.catalog)
+        return self._snapshots or pages
+
+    async def apply(self, page: Page, request: PageRequest) -> Page:
+        """As a PageFilter, add the files of snapshots that only this request may have."""
+        index = self._core.index
+        if self._snapshots is None or page.index_url != OWN_INDEX or index.is_private(page.name):
+            return page
+        if any(layer.hides_files for layer in index.layers):
+            # The rules of a mirror may be the reason why a file is not on the page.
+            return page
+        return await self._snapshots.for_request(page, request.locked.hashes)
+
+    async def yield_to(
+        self, page: Page, is_listed_elsewhere: Callable[[], Awaitable[bool]]
+    ) -> Page:
+        """Mark the files of snapshots as yanked if an extra index has their project."""
+        if self._snapshots is None:
+            return page
+        files = await self._snapshots.offered_on(page)
+        if not (files and await is_listed_elsewhere()):
+            return page
+        yanked = for_exact_version(files)
+        return page.filtered(lambda project: with_added(project, yanked), for_exact_version)
 
     def with_files(self, files: FileFetcher) -> FileFetcher:
         """Return files with those of the followed indexes in front of them."""

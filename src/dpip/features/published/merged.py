@@ -1,5 +1,7 @@
 """A followed index on top of upstream, so that following it takes nothing away.
 
+This is for a publisher whom the user trusts. Snapshots have fewer rights: see `snapshot_pages.py`.
+
 A published index lists only the files that its publisher has stored. So its page is merged with
 upstream's: the index decides about the files that it lists, upstream adds the others, and a file
 with two different hashes is refused. A yank by either side counts, or a stale index would bring
@@ -61,7 +63,7 @@ PAUSE = 60.0
 MAX_REMEMBERED = 10_000
 CONFLICT = "hash mismatch: "
 """The start of the reason for a file that has different hashes on the two pages."""
-_OUTAGE = "upstream is unavailable"
+OUTAGE = "upstream is unavailable"
 """Without a reason, a file that is left out would count as deleted upstream."""
 _MERGED = '"merged/'
 """The start of the ETag of a merged page."""
@@ -74,7 +76,7 @@ def merge(
     files, left_out = {file.filename: file for file in upstream.files}, dict(excluded)
     for ours in listed.files:
         name = ours.filename
-        if left_out.get(name) == _OUTAGE:
+        if left_out.get(name) == OUTAGE:
             # Upstream cannot send it now, but this publisher can.
             del left_out[name]
         elif name in left_out:
@@ -290,7 +292,7 @@ class MergedPages:
     def is_current(self, etag: str | None) -> bool:
         """Return whether upstream's part of a page was filtered by the current rules."""
         if etag and etag.startswith(_MERGED):
-            etag = _upstream_etag(etag)
+            etag = upstream_etag(etag)
         return not is_filtering(self._upstream) or self._upstream.is_current(etag)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
@@ -362,7 +364,7 @@ class MergedPages:
             and not file.url.startswith(SCHEME)
         )
         hidden = {file.filename for file in page.files} - {file.filename for file in files}
-        left_out = dict.fromkeys(hidden, _OUTAGE) | listing.refused
+        left_out = dict.fromkeys(hidden, OUTAGE) | listing.refused
         page = replace(page, files=files, versions=(), last_serial=record.serial)
         return Fetched(page, Validators(sender=record.sender), left_out, stale=True)
 
@@ -377,10 +379,11 @@ def _upstream_validators(
     if known is None or not known.etag or not known.etag.startswith(listing.prefix):
         # The stored page was merged with another listing, or with none.
         return None
-    return Validators(_upstream_etag(known.etag), sender=known.sender)
+    return Validators(upstream_etag(known.etag), sender=known.sender)
 
 
-def _upstream_etag(merged: str) -> str | None:
+def upstream_etag(merged: str) -> str | None:
+    """Return upstream's ETag, which is the last part of that of a merged page."""
     return unquote(merged.removesuffix('"').rpartition("/")[2]) or None
 
 

@@ -199,14 +199,13 @@ class TeamServer:
             )
         except TimeoutError:
             return Nothing()
-        record = self._core.stored.catalog.page_record(name)
         stored = await asyncio.to_thread(lambda: page.content.response)
-        if record is None or stored is None or stored.url != f"{question.index}{name}/":
+        if stored is None or stored.url != f"{question.index}{name}/":
             return Nothing()
         if stored.has_login or not stored.accepts_json:
             return Nothing()
         headers = stored.headers | (_STALE if page.is_stale else {})
-        if question.etag is not None and question.etag == record.etag:
+        if question.etag is not None and question.etag == stored.headers.get("etag"):
             stored = PageResponse(stored.url, 304, headers)
         # A client certificate or a VPN may protect the index. The member then shares as little.
         has_login = self._core.index.is_restricted()

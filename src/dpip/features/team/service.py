@@ -125,7 +125,16 @@ class TeamService(Service, Explainer):
             self.holdings_for_team,
             lambda: own_report(core.traffic.this_month(time.time())),
         )
-        self.page_sources.append(NamedSource(TEAM, index, PAGE_POLICY, files=index, url=index.url))
+        self.page_sources.append(
+            NamedSource(
+                TEAM,
+                index,
+                PAGE_POLICY,
+                files=index,
+                url=index.url,
+                check_access=index.check_access,
+            )
+        )
         self.copies.append(index)
         self.before_packages.append(self.membership.require_rules)
 

@@ -17,7 +17,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.files.sources import BlobReader, OriginSource
-from dpip.features.team.client import TeamError
+from dpip.features.team.client import InvitationRefused, TeamError
 from dpip.features.team.protocol import AskPage, PageAnswer
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.simple.client import Fetched, decoded
@@ -67,6 +67,11 @@ class TeamIndex(FilesByUrl):
         # It needs no `sender`: the page is stored under the source "team", and counts only there.
         response = msgspec.structs.replace(answer.response, url=f"{self.url}{name}/", sender="")
         return await decoded(response, name, self.url)
+
+    def check_access(self) -> None:
+        """Raise InvitationRefused if the token has expired or was revoked."""
+        if isinstance(self.client.problem, InvitationRefused):
+            raise self.client.why_not()
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Raise, so that the stored projects are listed."""

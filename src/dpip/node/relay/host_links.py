@@ -29,6 +29,7 @@ from dpip.base.http.urls import location_of, may_hold_token, without_credentials
 from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS, RELAY, RelayContext
 from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex, PrivateIndexNotNamed
 from dpip.simple.codecs import served_urls
+from dpip.simple.page import LOCKED_FILES, LockedFiles
 from dpip.simple.routing import uploads_of
 from dpip.simple.server import locks_all_files
 
@@ -79,6 +80,11 @@ class HostRequest:
     def started(self) -> float | None:
         """When the install began that the request belongs to, if it is a single one."""
         return self.context.started if self.context else None
+
+    @property
+    def locked(self) -> LockedFiles:
+        """The hashes that a command of the owner allows for the requested page or file."""
+        return self.http.get(LOCKED_FILES) or LockedFiles()
 
     @property
     def may_ask_host(self) -> bool:
@@ -175,13 +181,21 @@ class HostLinks:
             # As for private files: uv refuses links to a mirror with paths of its own.
             base = f"https://{public.files}/packages/"
             urls |= {name: base + quote(name) for name in urls if urls[name].startswith("http")}
+            urls |= {
+                file.filename: f"{base[:-1]}{FOLLOWED_FILES}{file.sha256}/{quote(file.filename)}"
+                for file in project.files
+                if file.url.startswith("ipfs://")
+            }
         elif request.context is None and _UV_RESOLVES.match(request.agent) and not canonical:
             _refuse_other_paths(project.name, urls.values())
         visible = self._without_tokens(request, project.name, urls | canonical)
         takes_any_source = request.is_own_command or writes_no_lock(request.http)
         return Links(
             _links(request, project, visible, followed),
-            has_followed_files=bool(followed),
+            # A tool takes a yanked file only for an exact version, and then prints the reason.
+            has_followed_files=any(
+                file.filename in followed and file.yanked is None for file in project.files
+            ),
             are_wrong_for_lock=len(canonical.keys() | followed) < len(urls)
             and not takes_any_source,
         )

@@ -18,6 +18,7 @@ import contextlib
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
+from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
 from dpip.client.ipc.relay_protocol import FOLLOWED_PROJECT
 from dpip.node.access.access_control import CROSS_SITE
@@ -145,7 +146,8 @@ class HostPaths:
             # The proxy warns the user of links below FOLLOWED_FILES.
             response.headers[FOLLOWED_PROJECT] = page.name
         has_uploads = self.has_uploads_for(http, location, page.name)
-        if request.started is not None or self._index.is_private(page.name) or has_uploads:
+        is_private = self.is_reader and self._index.is_private(page.name)
+        if request.started is not None or is_private or has_uploads:
             # For pip, writing a page to its cache takes longer than getting it again.
             # `uv lock --offline` would take a private page for that of the public index.
             response.headers["cache-control"] = "no-store"
@@ -164,7 +166,10 @@ class HostPaths:
             for upload in self._catalog.files_named(uploads_of(name), archive, listed=True):
                 if f"/files/{upload.key}/" in location:
                     return upload.key
-        record = None if self._index.is_private(name) else self._find(request, name)
+        is_private = self._index.is_private(name)
+        if self._index.has_snapshots():
+            await self._read_page_for_snapshots(request, name)
+        record = None if is_private else self._find(request, name)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
         attempts = [Freshness.RECENT, Freshness.CONFIRMED]
         for freshness in [Freshness.STORED] if freshness_of(http) is Freshness.STORED else attempts:
@@ -181,6 +186,19 @@ class HostPaths:
             raise FileNotFound(f"no page lists a file {filename!r}")
         return record.key
 
+    async def _read_page_for_snapshots(self, request: HostRequest, name: str) -> None:
+        """Read the page of a requested file, unless the stored one is certain to be right about it.
+
+        After an outage, the stored page may have a snapshot's file in place of the index's. And a
+        snapshot's file that no page lists becomes known only when a lock file names its hash.
+        """
+        record = self._catalog.page_record(name)
+        is_current = record is not None and self._core.pages.upstream.client.is_current(record.etag)
+        if is_current and all(self._catalog.lists(name, key) for key in request.locked.hashes):
+            return
+        with contextlib.suppress(DpipError):
+            await self._pages.get(page_request(request.http, name, request.started))
+
     def _render(self, request: HostRequest, page: Page, links: Links) -> RenderedPage:
         # Behind a proxy, its command says why releases are withheld.
         tool = None if request.context else tool_for_placeholders(request.http, page)
@@ -196,6 +214,8 @@ class HostPaths:
         A mirror has other URLs than the public index, which a lock file names. On other hosts, a
         file of the same name may belong to another index.
         """
+        if self._index.is_private(name) and not self.is_reader:
+            return None
         location = request.location.removesuffix(METADATA_SUFFIX)
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
@@ -204,6 +224,11 @@ class HostPaths:
             found = [one for one in found if (one.filename, one.sha256) in request.stand_in]
         if FOLLOWED_FILES in location:
             return next((one for one in found if f"{FOLLOWED_FILES}{one.key}/" in location), None)
+        if self._index.has_snapshots():
+            # A snapshot and the index may have different files under one name.
+            for record in found:
+                if record.key in request.locked.hashes:
+                    return record
         same = [record for record in found if unquote(location_of(record.url)) == location]
         if same:
             return same[0]
@@ -237,7 +262,8 @@ class HostPaths:
         return await core.files.metadata(key, filename)
 
     async def _links_of(self, request: HostRequest, page: Page) -> Links:
-        is_private = self._index.is_private(page.name)
+        # Anybody but a reader has got the page of a decoy for a private name.
+        is_private = self.is_reader and self._index.is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
         if is_private or (request.agent.startswith("uv/") and self._defaults.public is None):
             await self._defaults.load()

@@ -25,7 +25,7 @@ from dpip.simple.client import received
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.page import Freshness, PageRequest
-from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server import page_request
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
 from dpip.store.catalog.url_contents import LINKS
@@ -225,6 +225,27 @@ class RelayedPages:
         wanted = PageRequest(address.name, freshness, confirmed_since=request.context.started)
         async with self._connections.turn_for_lookup(request):
             return await self._get(client, wanted)
+
+    async def is_on_extra_index(self, request: ToolRequest, page: Page) -> bool:
+        """Return whether a reachable extra index of a command has a project, or may have it."""
+        for root in request.context.extra_indexes:
+            address = PageAddress(root, page.name)
+            if root in self._core.defaults.roots or not await self.may_ask(request, address):
+                continue
+            try:
+                other = await self.look_up(request, address)
+                if not other.is_outage and (await other.decode()).files:
+                    return True
+            except IndexRefusal as refusal:
+                # Only the tool has the credentials for that index. In a closed network, where every
+                # public package comes from a snapshot, its refusal is no reason for doubt.
+                is_known = self._core.stored.catalog.for_index(root).revision(page.name) is not None
+                is_hidden = refusal.status not in {404, 410} and not page.is_outage
+                if (is_known or is_hidden) and not refusal.is_stale:
+                    return True
+            except (ProjectNotFound, UpstreamInvalid, UpstreamUnavailable):
+                continue
+        return False
 
     def lists(self, request: ToolRequest, address: PageAddress, *, if_current: bool) -> bool:
         """Return whether a stored page has the hash that a command gives for a file."""

@@ -17,6 +17,7 @@ name that has another source, and for the public index if the user has put somet
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
@@ -42,7 +43,7 @@ from dpip.node.relay.pages import RelayedPages
 from dpip.node.relay.public_indexes import PublicIndexes
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
 from dpip.node.relay.tool_request import ToolRequest
-from dpip.simple.names import project_from_filename
+from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import LOCKED_FILES
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.simple.server import naming_outage, page_request
@@ -55,7 +56,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.node.core import NodeCore
-    from dpip.node.index import StandInFiles
+    from dpip.node.index import NamedSource, StandInFiles
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.pages import PageAddress
 
@@ -109,7 +110,7 @@ class Relay:
             if path := source.path_at(location):
                 if not own.is_reader:
                     return await require_login(http)
-                return await self._for_named_source(http, source.name, path)
+                return await self._for_named_source(http, source, path)
         response = await self._public.answer(http, location, is_reader=own.is_reader)
         return response or await own.answer(http, location)
 
@@ -164,9 +165,7 @@ class Relay:
         """Answer a request; from a snapshot if nothing else can."""
         for source in self._index.named_sources.values():
             if path := source.path_of(unquote(request.url)):
-                return await self._for_named_source(
-                    request.http, source.name, path.partition("?")[0]
-                )
+                return await self._for_named_source(request.http, source, path.partition("?")[0])
         try:
             return await self._answer(request)
         except KnownFileFailed as failure:
@@ -209,10 +208,28 @@ class Relay:
             # The host is there, so its own answer counts, even if that is 404.
             return None
         if name == LINKS:
-            return naming_outage(page_of_snapshots(files))
+            return naming_outage(page_of_snapshots(await self._without_displacing(request, files)))
         return naming_outage(await self._own.answer(request.http, location, files))
 
-    async def _for_named_source(self, http: Request, source: str, path: str) -> Response:
+    async def _without_displacing(self, request: ToolRequest, files: StandInFiles) -> StandInFiles:
+        """Return those files of snapshots that their project's page offers without a warning.
+
+        Tools choose among the files of `--find-links` and of their index together.
+        """
+
+        async def offered(name: str) -> StandInFiles:
+            try:
+                page = await self._own_pages.get(page_request(request.http, name))
+            except DpipError:
+                return frozenset()
+            listed = (await page.decode()).files
+            usable = (file for file in listed if file.yanked is None or page.is_outage)
+            return files.intersection((file.filename, file.sha256) for file in usable)
+
+        names = {project_from_filename(filename) for filename, _ in files}
+        return frozenset().union(*await asyncio.gather(*map(offered, filter(None, names))))
+
+    async def _for_named_source(self, http: Request, source: NamedSource, path: str) -> Response:
         """Answer for a source such as the team's node: this one has the token and stored files."""
         if path.startswith("/files/"):
             key, _, filename = path.removeprefix("/files/").partition("/")
@@ -220,7 +237,10 @@ class Relay:
         own, routes = self._own_pages, self._index.routes
         _, index, name = path.split("/", 2)
         is_private = index == "private"
-        pages = PrivateIndex(own, routes, source) if is_private else ExtendedPages(own, routes)
+        if not self._index.is_private(normalize(name.removesuffix("/"))):
+            # The name may have become private since the token was revoked.
+            source.check_access()
+        pages = PrivateIndex(own, routes, source.name) if is_private else ExtendedPages(own, routes)
         return await own.rendered.answer(pages, http, name, with_placeholders=is_private)
 
     async def _answer(self, request: ToolRequest) -> Response:
@@ -270,6 +290,9 @@ class Relay:
         if request.url != address.url or self._index.is_private(address.name) or has_uploads:
             return await self._own.answer(http, request.location)
         page = await self._own_pages.get(page_request(http, address.name, request.context.started))
+        is_listed_elsewhere = partial(self._pages.is_on_extra_index, request, page)
+        for layer in self._index.layers if request.context.extra_indexes else ():
+            page = await layer.yield_to(page, is_listed_elsewhere)
         if (response := unchanged_response(request, page)) is not None:
             return relayed_page(request, page, response)
         return await self._own.respond(self._own.request(http, request.location), page)

@@ -315,6 +315,10 @@ class Catalog:
             found.sort(key=lambda file: self._source_of(file.project) == DEFAULT_SOURCE)
         return found[0] if found else None
 
+    def put_unlisted_file(self, file: FileRecord) -> Future[None]:
+        """Let a file be found by its key and name, although no stored page lists it."""
+        return self._execute(page_rows.PUT_FILE, file)
+
     def files_with_key(self, key: str) -> list[FileRecord]:
         """Return the files with this key that any page lists or listed."""
         found = self._rows("WHERE key=? AND index_url=?", key, self.index_url)

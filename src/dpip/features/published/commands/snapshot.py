@@ -11,10 +11,12 @@ A snapshot is named by its file or by its CID. The format is in `published/snaps
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import sys
-from dataclasses import replace
+from collections import Counter
+from dataclasses import asdict, replace
 from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -38,6 +40,11 @@ from dpip.features.published import ipfs_content, kubo, reading
 from dpip.features.published.commands import following
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
+from dpip.features.published.snapshot_checks import (
+    SnapshotComparison,
+    check_private_names,
+    compare_with_index,
+)
 from dpip.features.published.snapshot_import import (
     BadSnapshot,
     files_of,
@@ -49,7 +56,8 @@ from dpip.home import check_format, prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore
 from dpip.simple.filenames import is_distribution_of, release_key
-from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
+from dpip.simple.names import normalize
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of, uploads_of
 from dpip.simple.upload import FileExists
 from dpip.store.content_store import NotInStore, opened, with_file_errors
 from dpip.store.databases import Databases
@@ -113,6 +121,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--include-private",
         action="store_true",
         help="Add the private packages in FILE.car to those of this home",
+    )
+    use.add_argument(
+        "--allow-project",
+        action="append",
+        default=[],
+        type=normalize,
+        metavar="NAME",
+        help="Let those private packages add to your project NAME, or replace the public one",
     )
     following.add_options(use, "snapshot")
     following.add_serve(create, use)
@@ -297,13 +313,18 @@ def _by_audience(
 
 
 def _use(config: Settings, args: argparse.Namespace) -> None:
-    files: list[SnapshotFile] = []
+    imported: list[SnapshotFile] = []
     private_root = None
     if _is_file(args.snapshot):
-        root, private_root, files = _import(config, Path(args.snapshot), args)
-        wanted = Subscription("", root=str(root))
+        index = _import(config, Path(args.snapshot), args)
+        wanted = Subscription("", root=str(index.root))
+        private_root = index.private_root
+        public = [each.file for each in index.public]
+        imported = [*public, *(each.file for each in index.private)]
     else:
         wanted = _named(args.snapshot)
+        public = _files_if_readable(config, args.snapshot, wanted.root)
+    comparison = _compare(config, public, quiet=args.quiet)
     order = map(Subscription.parse, following.follow(config, wanted, args))
     for earlier in takewhile(lambda one: not one.is_same(wanted), order):
         if earlier.only:
@@ -313,12 +334,44 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
                 "hint: add --first, or stop using the other one\n"
             )
     following.serve(config, args.serve, f"dpip snapshot use {wanted.root}")
-    answer = {
+    answer: dict[str, Any] = {
         "root": wanted.root,
         "private_root": private_root and str(private_root),
-        "imported": [file.filename for file in files],
+        "imported": [file.filename for file in imported],
     }
+    if comparison.not_on_index:
+        answer["not_on_index"] = comparison.not_on_index
     print_result(answer, _cids(wanted.root, private_root), as_json=args.json)
+
+
+def _files_if_readable(config: Settings, address: str, root: str) -> list[SnapshotFile]:
+    """Return the files of a snapshot by its CID. Only the node may be able to reach its source."""
+    try:
+        with reading.opened(config, address) as blocks:
+            return _files_in(blocks, root)
+    except DpipError as error:
+        reason = printable(error.message)
+        sys.stderr.write(f"warning: the snapshot was not compared with the index: {reason}\n")
+        return []
+
+
+def _compare(
+    config: Settings, public: Sequence[SnapshotFile], *, quiet: bool
+) -> SnapshotComparison:
+    """Compare files with the index, and warn of those that it does not have, even if `quiet`."""
+    with Databases(config.home) as databases:
+        comparison = asyncio.run(compare_with_index(config, databases, public))
+    # All of them, or a forged file could hide behind ten harmless ones.
+    for filename, reason in sorted(comparison.not_on_index.items()):
+        sys.stderr.write(f"warning: {printable(filename)}: {reason}\n")
+    if comparison.not_on_index:
+        sys.stderr.write("hint: install such files only if you trust the maker of the snapshot\n")
+    for reason, count in () if quiet else Counter(comparison.not_compared.values()).items():
+        sys.stderr.write(
+            f"note: {counted(count, 'file')} could not be compared with the index:"
+            f" {printable(reason)}\n"
+        )
+    return comparison
 
 
 @contextlib.contextmanager
@@ -333,10 +386,8 @@ def _verified(
         yield index
 
 
-def _import(
-    config: Settings, path: Path, args: argparse.Namespace
-) -> tuple[CID, CID | None, list[SnapshotFile]]:
-    """Verify and store the snapshot in a file; return its two CIDs and its files."""
+def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedIndex:
+    """Verify and store the snapshot in a file, and return what it has."""
     with (
         opened(config.home) as archives,
         Databases(config.home) as databases,
@@ -344,6 +395,7 @@ def _import(
         Progress("storing", unit="B", quiet=args.quiet) as storing,
     ):
         _check_private(path, index.private, databases, is_wanted=args.include_private)
+        _check_new_uploads(config, index.private, databases, args.allow_project)
         for each in index.private:
             file = each.file
             changes.change(
@@ -358,7 +410,7 @@ def _import(
     files = [each.file for each in (*index.public, *index.private)]
     if not args.quiet:
         sys.stderr.write(f"Imported {_summary(files)}\n")
-    return index.root, index.private_root, files
+    return index
 
 
 def _check_private(
@@ -374,7 +426,12 @@ def _check_private(
         # The second would be refused when the first is already listed.
         raise FileExists(f"{path} has a private file twice, or two sdists of one release", hint="")
     routes = databases.routes()
-    if of_team := [each.file for each in private if routes.source_of(each.file.project) == TEAM]:
+    of_team = [
+        each.file
+        for each in private
+        if TEAM in map(routes.source_of, (each.file.project, uploads_of(each.file.project)))
+    ]
+    if of_team:
         raise UsageError(
             f"{path} has packages that come only from the team's node: {_names(of_team)}",
             hint="import it into a home that is not a member of the team",
@@ -391,6 +448,20 @@ def _check_private(
             hint="the name keeps its content in this home, even after a deletion; use another home"
             " (DPIP_HOME). For two builds in one new home, make one snapshot of both projects",
         ) from None
+
+
+def _check_new_uploads(
+    config: Settings, private: Sequence[VerifiedFile], databases: Databases, allowed: Sequence[str]
+) -> None:
+    """Check the names of the private files that the home does not have yet, and list them."""
+    known = PrivatePackages(databases.state).uploaders()
+    new = [each.file for each in private if each.file.filename not in known]
+    if warning := asyncio.run(check_private_names(config, databases, new, allowed)):
+        sys.stderr.write(f"warning: {warning}\n")
+    for file in new:
+        sys.stderr.write(
+            f"Adding {printable(file.filename)} to the private project {file.project}\n"
+        )
 
 
 def _remove(config: Settings, args: argparse.Namespace) -> None:
@@ -460,6 +531,7 @@ def _show(config: Settings, args: argparse.Namespace) -> None:
         "private_root": private_root and str(private_root),
         "files": files,
         "bytes": sum(file["size"] for file in files),
+        **asdict(_compare(config, public, quiet=args.quiet)),
     }
     print_result(answer, *table.lines(), as_json=args.json, table=table)
     if not args.quiet:

@@ -1,0 +1,153 @@
+"""What `dpip snapshot show` and `use` find out about the files of a snapshot.
+
+A valid snapshot proves only that it is what its maker has written. So its public files are compared
+with the index, and its private files have to pass the checks of an upload.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.cache.configured import ConfiguredIndex
+from dpip.features.private.packages import PrivatePackages
+from dpip.features.private.public_names import NOT_CHECKED, check_route, is_served, listed_by
+from dpip.features.published.comparison import WORKERS, upstream_files
+from dpip.features.published.snapshot_import import ORIGIN
+from dpip.simple.repository import AccessDenied, UpstreamUnavailable
+from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
+from dpip.store.stores import saved_index_url
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from dpip.features.published.snapshot import SnapshotFile
+    from dpip.settings import Settings
+    from dpip.store.databases import Databases
+
+
+class ProjectNotAllowed(UsageError):
+    """The private files of a snapshot would replace a public project, or add to one of yours."""
+
+    slug = "project-not-allowed"
+
+
+@dataclass(slots=True)
+class SnapshotComparison:
+    """The files that the index does not have, and those that could not be compared with it.
+
+    Both map the name of a file to the reason.
+    """
+
+    not_on_index: dict[str, str] = field(default_factory=dict)
+    not_compared: dict[str, str] = field(default_factory=dict)
+
+    def add(self, file: SnapshotFile, hashes: dict[str, str | None]) -> None:
+        """Compare a file with the SHA-256 hashes that the index gives, by file name."""
+        if file.filename not in hashes:
+            self.not_on_index[file.filename] = "the index does not have this file"
+        elif hashes[file.filename] is None:
+            self.not_compared[file.filename] = "the index gives no SHA-256"
+        elif hashes[file.filename] != file.sha256:
+            self.not_on_index[file.filename] = "the index has a different file with this name"
+
+
+async def compare_with_index(
+    settings: Settings, databases: Databases, files: Iterable[SnapshotFile]
+) -> SnapshotComparison:
+    """Compare public files with upstream, which is not asked for the private names of the home."""
+    comparison = SnapshotComparison()
+    routes = databases.routes()
+    waiting: dict[str, list[SnapshotFile]] = {}
+    for file in files:
+        if routes.source_of(file.project) == DEFAULT_SOURCE:
+            waiting.setdefault(file.project, []).append(file)
+        else:
+            reason = (
+                f"{file.project} is private or routed here, so this snapshot is not used for it"
+            )
+            comparison.not_compared[file.filename] = reason
+
+    async def work(upstream: ConfiguredIndex) -> None:
+        while waiting:
+            name, of_project = waiting.popitem()
+            try:
+                listed = await upstream_files(upstream, name)
+            except DpipError as error:
+                # Indexes on object stores deny access to the names that they lack.
+                if isinstance(error, UpstreamUnavailable) and not isinstance(error, AccessDenied):
+                    of_project += [file for others in waiting.values() for file in others]
+                    waiting.clear()
+                comparison.not_compared |= {file.filename: error.message for file in of_project}
+            else:
+                hashes = {file.filename: file.sha256 for file in listed}
+                for file in of_project:
+                    comparison.add(file, hashes)
+
+    async with contextlib.aclosing(_upstream(settings, databases)) as upstream:
+        await asyncio.gather(*(work(upstream) for _ in range(WORKERS)))
+    return comparison
+
+
+async def check_private_names(
+    settings: Settings,
+    databases: Databases,
+    files: Iterable[SnapshotFile],
+    allowed: Collection[str],
+) -> str:
+    """Check that files which are new to a home may become its uploads; return a warning, or "".
+
+    `allowed` are the normalized names of the projects that the user lets the snapshot change.
+    Raises ProjectNotAllowed, and UploadForbidden for a name that is routed to another source.
+    """
+    routes = databases.routes()
+    packages = PrivatePackages(databases.state)
+    uploaders = packages.uploaders()
+    names = {file.project for file in files}
+    for name in sorted(names):
+        if not routes.extends(name):
+            check_route(databases.state, name)
+    names.difference_update(allowed)
+
+    def is_own(name: str) -> bool:
+        # A project that only snapshots have brought is meant to be updated by the next one.
+        page = packages.project(uploads_of(name) if routes.extends(name) else name)
+        owners = {uploaders[file.filename] for file in page.files} if page else set()
+        return (page is not None or routes.extends(name)) and owners != {ORIGIN}
+
+    _refuse("add files to projects of this home", set(filter(is_own, names)))
+    new_names = {
+        name
+        for name in names
+        if routes.source_of(name) == DEFAULT_SOURCE and not routes.extends(name)
+    }
+    if not new_names:
+        return ""
+    listed = None
+    async with contextlib.aclosing(_upstream(settings, databases)) as upstream:
+        await upstream.prepare()
+        if not settings.offline and await upstream.health.accepts_connections():
+            listed = await listed_by(upstream, new_names)
+    served = {name for name in new_names if is_served(databases.catalog, name)}
+    _refuse("replace projects of the upstream index", served.union(listed or ()))
+    return NOT_CHECKED if listed is None else ""
+
+
+def _refuse(effect: str, names: Collection[str]) -> None:
+    if names:
+        options = " ".join(f"--allow-project {name}" for name in sorted(names))
+        raise ProjectNotAllowed(
+            f"the private packages of the snapshot would {effect}: {', '.join(sorted(names))}",
+            hint=f"nothing was imported; if you trust its maker with that, add {options}",
+        )
+
+
+def _upstream(settings: Settings, databases: Databases) -> ConfiguredIndex:
+    """Return a client that gives up at once on a closed machine."""
+    url = saved_index_url(settings, databases.catalog)
+    upstream = ConfiguredIndex(settings._replace(index_url=url), offline=settings.offline)
+    upstream.health.is_optional = lambda: True
+    return upstream

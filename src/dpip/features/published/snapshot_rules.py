@@ -1,0 +1,88 @@
+"""Which files of a snapshot a page offers. Pure.
+
+Anybody can make a snapshot, and it applies to every project of the home that uses it. So it only
+fills gaps, and the entries of the index are never changed, not even by a hash that they lack.
+
+    the index                     the snapshot's file is
+    lists its release             left out, unless the lock file of a command names its hash
+    lists only other releases     yanked: tools take it for an exact version only, and say why
+    does not have the project     listed
+
+The unit is the release and not the file, because tools prefer `lamp-2.0-1-py3-none-any.whl` to
+`lamp-2.0-py3-none-any.whl`, and take `2.0+mine` for `lamp==2.0`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from msgspec import structs
+from packaging.version import Version
+
+from dpip.simple.filenames import parse_version, release_of
+from dpip.simple.model import version_in, versions_of
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Sequence
+
+    from dpip.simple.model import File, Project
+
+YANK_REASON = "it comes from a snapshot, and the index does not have it"
+
+
+def of_other_releases(name: str, files: Iterable[File], filenames: Iterable[str]) -> list[File]:
+    """Return those files of the project `name` that belong to no release among `filenames`."""
+    versions = map(parse_version, set(filter(None, map(version_in, filenames))))
+    taken = {Version(version.public) for version in versions if version is not None}
+
+    def is_other(file: File) -> bool:
+        # Tools disagree about the version in a name that does not follow the standard.
+        release = release_of(file.filename)
+        return bool(release and release[0] == name and Version(release[1].public) not in taken)
+
+    return [file for file in files if not taken or is_other(file)]
+
+
+def for_exact_version(files: Iterable[File]) -> list[File]:
+    """Return files as yanked (PEP 592), with a reason that tools print as a warning."""
+    return [structs.replace(file, yanked=YANK_REASON) for file in files]
+
+
+def for_lock(page: Project, files: Iterable[File], hashes: Collection[str]) -> list[File]:
+    """Return the files to add to a page for a command whose lock file has these SHA-256 hashes."""
+    # A file without a hash may well be the locked one, and the tool will check that.
+    usable = {file.filename for file in page.files if file.sha256 is None or file.sha256 in hashes}
+    return for_exact_version(
+        file for file in files if file.sha256 in hashes and file.filename not in usable
+    )
+
+
+def for_outage(page: Project, files: Iterable[File], stored: Collection[str]) -> list[File]:
+    """Return the files to add to the last page of an index that cannot be reached.
+
+    They are for the releases that could not be installed otherwise, because none of their files is
+    among the `stored` hashes. A file that contradicts a hash of the index is never added.
+    """
+    hashes = {file.filename: file.sha256 for file in page.files}
+    available = [file.filename for file in page.files if file.sha256 in stored]
+    needed = of_other_releases(page.name, files, available)
+    return [
+        *(file for file in needed if file.filename in hashes and hashes[file.filename] is None),
+        *for_exact_version(file for file in needed if file.filename not in hashes),
+    ]
+
+
+def with_added(page: Project, added: Sequence[File]) -> Project:
+    """Return a page with more files, which replace its own of the same name.
+
+    If several added files have one name, the first counts.
+    """
+    if not added:
+        return page
+    by_name: dict[str, File] = {}
+    for file in added:
+        by_name.setdefault(file.filename, file)
+    files = (*(file for file in page.files if file.filename not in by_name), *by_name.values())
+    versions = dict.fromkeys([*page.versions, *versions_of(added)])
+    return replace(page, files=files, versions=tuple(versions))

@@ -1,0 +1,129 @@
+"""Real tools, set up as the guides say, while a stranger has a private name on the public index."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+import venv
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.features.guard.records import command
+from tests.features.guard.test_guarantees import DPIP, CachedIndex, index  # noqa: F401 - a fixture
+from tests.node.nodes import AnyNode, dpip, node
+from tests.node.uploading import token, upload
+from tests.programs import require
+from tests.simple.fixture_index import wheel
+
+from dpip.base.invitation import Invitation
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+PROJECT = "[project]\nname = 'shop'\nversion = '0'\nrequires-python = '>=3.11'\n"
+POETRY = "[tool.poetry]\npackage-mode = false\n[[tool.poetry.source]]\nname = 'team'\n"
+RECIPES = {
+    "pip": "",
+    "uv": "[[tool.uv.index]]\nname = 'team'\nurl = 'NODE/private/'",
+    "poetry": f"{POETRY}url = 'NODE/private/'\n"
+    "[[tool.poetry.source]]\nname = 'PyPI'\npriority = 'supplemental'",
+    "poetry alone": f"{POETRY}url = 'NODE/simple/'",
+    "pdm": "[tool.pdm]\ndistribution = false\n"
+    "[[tool.pdm.source]]\nname = 'pypi'\nurl = 'NODE/simple/'",
+}
+OURS = {"acme-1.0", "lamp-1.0"}
+
+
+@pytest.fixture
+def server(index: CachedIndex, tmp_path: Path) -> Iterator[AnyNode]:  # noqa: F811
+    index.add("lamp", wheel("lamp", "1.0"))
+    with node(tmp_path / "server", DPIP_PRIVATE_READERS="192.0.2.0/24") as running:
+        secret = token(running)
+        assert upload(running, secret, wheel("acme", "1.0", requires=["lamp"]))[0] == 200
+        index.add("acme", wheel("acme", "99.0"))
+        index.add("later", wheel("later", "99.0"))
+        yield running
+        assert index.count("/simple/acme") == 0
+
+
+def installed(
+    server: AnyNode, recipe: str, *start: str, name: str = "acme", **more: str
+) -> set[str]:
+    """Add a package to a new project, with empty caches; return the installed releases."""
+    folder = Path(tempfile.mkdtemp(dir=Path.cwd()))
+    (folder / "pyproject.toml").write_text(PROJECT + RECIPES[recipe].replace("NODE", server.url))
+    venv.create(folder / ".venv", symlinks=True)
+    tool = recipe.partition(" ")[0]
+    words = ["install", "--no-input", "--target", ".venv/site"] if tool == "pip" else ["add"]
+    environ = {f"{tool.upper()}_CACHE_DIR": str(folder / "cache"), "PDM_CHECK_UPDATE": "0"}
+    done = subprocess.run(
+        [*start, str(require(tool)), *words, name],
+        cwd=folder, env=os.environ | environ | more, stdin=subprocess.DEVNULL, check=False,
+    )  # fmt: skip
+    releases = {path.stem for path in folder.glob(".venv/**/*.dist-info")}
+    assert bool(releases) == (done.returncode == 0)
+    return releases
+
+
+def invite(server: AnyNode) -> Invitation:
+    return Invitation.parse(command(server.home, "invite", "bob", "--json")["invitation"])
+
+
+def revoke(server: AnyNode) -> None:
+    command(server.home, "private", "token", "remove", "bob")
+
+
+@pytest.mark.full_except("poetry")
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_without_a_valid_token_no_tool_takes_a_strangers_package(
+    server: AnyNode, recipe: str
+) -> None:
+    secret = invite(server).token
+    login = {"PIP_INDEX_URL": server.simple.replace("://", f"://__token__:{secret}@")}
+    for prefix in ("UV_INDEX_TEAM", "POETRY_HTTP_BASIC_TEAM", "PDM_PYPI"):
+        login |= {f"{prefix}_USERNAME": "__token__", f"{prefix}_PASSWORD": secret}
+    assert installed(server, recipe, **login) == OURS
+    assert not installed(server, recipe, PIP_INDEX_URL=server.simple)
+    revoke(server)
+    assert not installed(server, recipe, **login)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_nor_does_a_member_whose_token_is_revoked(
+    server: AnyNode, recipe: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", f"{os.environ['PATH']}{os.pathsep}{require('poetry').parent}")
+    assert dpip("join", invite(server).text).returncode == 0
+    assert dpip("setup", "--uv", "file").returncode == 0
+    start = (*DPIP, "run", "--") if recipe == "pdm" else ()
+    assert installed(server, recipe, *start) == OURS
+    revoke(server)
+    command(server.home, "rules", "route", "set", "later", "private")
+    dpip("status")  # asks the team's node
+    # The member's node goes on serving what it has stored.
+    assert installed(server, recipe, *start) <= OURS
+    if recipe != "pip":
+        assert not installed(server, recipe, *start, name="later")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_nor_does_a_runner(server: AnyNode, recipe: str, tmp_path: Path) -> None:
+    def job(home: str, invitation: str, first: str = "$0 -m dpip join --no-setup") -> set[str]:
+        environ = {"DPIP_HOME": str(tmp_path / home), "DPIP_TEAM": invitation, "DPIP_PORT": "0"}
+        script = f'{first} && $0 -m dpip run -- "$@"'
+        try:
+            return installed(server, recipe, "sh", "-c", script, sys.executable, **environ)
+        finally:
+            dpip("node", "stop", **environ)
+
+    invitation = invite(server).text
+    assert job("valid", invitation) == OURS
+    assert not job("missing", "")
+    if recipe != "pip":
+        # A project that names the team's index is safe even without that first step.
+        assert not job("careless", "", first="true")
+    revoke(server)
+    assert not job("revoked", invitation, first="true")
