@@ -236,7 +236,8 @@ async def test_private_names_are_not_asked_of_a_listed_host(office: Office) -> N
     token = {"authorization": f"Bearer {(await office.invite()).token}"}
     for url in (f"{index.url}lamp/", file_at(index), f"{file_at(index)}?sha256={CPU.sha256}"):
         assert await ask(office, url) == await ask(office, url, **token) == 404
-    assert not index.requests
+    # The host is asked for a random name instead, so that its answer is that for an unknown one.
+    assert not any("lamp" in f"{seen.path} {seen.headers}".lower() for seen in index.requests)
 
     office.route("lamp", index.url)
     assert await ask(office, f"{index.url}lamp/") == 404

@@ -9,23 +9,21 @@ private ones for everybody else. A node without private files uses only the firs
 from __future__ import annotations
 
 import asyncio
-import hmac
-import secrets
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
-from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.client.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
 from dpip.node.access.access_control import CROSS_SITE, Readers
+from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
 from dpip.node.access.sessions import has_session, has_token
-from dpip.simple.repository import FileNotFound, ProjectNotFound
+from dpip.simple.repository import FileNotFound
 from dpip.simple.server import RequestedFile
 
 if TYPE_CHECKING:
@@ -138,8 +136,7 @@ class PackageAccess:
 # Access to private projects: readers see them, for everybody else they do not exist.
 #
 # `access_control.py` decides who is a reader. Others must not find out private names by guessing,
-# neither by the text of an error nor by the time that it takes. For an unknown name the node asks
-# upstream, so for a private one it asks upstream too, but for a random name.
+# neither by the text of an error nor by the time that it takes: see `decoys.py`.
 
 
 class PublicPages:
@@ -148,25 +145,15 @@ class PublicPages:
     def __init__(self, pages: PageSource, hidden: Callable[[str], bool]) -> None:
         self._pages = pages
         self._hidden = hidden
-        self._key = secrets.token_bytes(16)
 
     async def get(self, request: PageRequest) -> Page:
-        """Return a page. Raises ProjectNotFound for hidden projects, as for unknown ones."""
+        """Return a page. A hidden project is answered like an unknown one."""
         name = request.name
         if not self._hidden(name):
             return await self._pages.get(request)
-        # The random name is always the same for a project, so that the node caches its absence,
-        # as for any unknown name.
-        unknown = hmac.digest(self._key, name.encode(), "sha256").hex()
-        try:
-            await self._pages.get(replace(request, name=unknown))
-        except DpipError as error:
-            message = error.message.replace(unknown, name)
-            context = {key: value for key, value in error.context.items() if value != unknown}
-            raise type(error)(
-                message, hint=error.hint, retry_after=error.retry_after, **context
-            ) from None
-        raise ProjectNotFound(f"there is no project {name!r}")
+        decoy = decoy_for(name)
+        with renaming_errors(decoy, name):
+            return renamed_page(await self._pages.get(replace(request, name=decoy)), name)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the projects that are not hidden."""

@@ -9,17 +9,19 @@ withhold:
   certificate goes with the request, neither the caller's nor the node's.
 - A page that the owner has fetched with a login is neither sent nor searched.
 - A stored file that is not for everybody is not sent. The host has to send those bytes itself.
-- A name that has another source is not requested, unless its route leads to that very index.
+- A name that has another source is not requested, unless its route leads to that very index. For
+  a caller who is no reader, a decoy is requested in its place (`node/access/decoys.py`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import cached_property
 from posixpath import commonpath
 from typing import TYPE_CHECKING
-from urllib.parse import unquote, urljoin
+from urllib.parse import quote, unquote, urljoin
 
 from starlette.responses import Response
 
@@ -30,12 +32,15 @@ from dpip.cache.pages.clients import IndexRefusal
 from dpip.client.ipc.relay_protocol import RelayContext
 from dpip.ipfs.archive import is_sha256
 from dpip.node.access.access_control import CROSS_SITE
+from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
 from dpip.node.relay.files_by_hash import record_at
 from dpip.node.relay.host_links import relative_prefix
 from dpip.node.relay.pages import PageAddress
 from dpip.node.relay.responses import encoded, relayed, with_notes
 from dpip.node.relay.tool_request import ToolRequest
-from dpip.simple.names import project_from_filename
+from dpip.simple.filenames import is_safe_filename
+from dpip.simple.model import is_valid_name
+from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.deletions import deleted_files
 from dpip.store.catalog.file_records import PUBLIC_URLS, to_record
@@ -54,16 +59,25 @@ if TYPE_CHECKING:
 
 MAX_INDEXES = 1000
 """Indexes whose pages are relayed. Any path on a host may be one, and each takes memory."""
+_NOT_RELAYED = "this node relays no such file"
 
 
 @dataclass(frozen=True)
 class AnonymousRequest(ToolRequest):
     """A request of which nothing that may be a login reaches the host."""
 
+    decoy_url: str = ""
+    """What the host is asked for, if the client has named a private project."""
+
     @property
     def url(self) -> str:
         """The URL without its query."""
-        return super().url.partition("?")[0]
+        return (self.page_url or self.decoy_url or super().url).partition("?")[0]
+
+    @cached_property
+    def location(self) -> str:
+        """The host and the unquoted path."""
+        return unquote(location_of(self.decoy_url)) if self.decoy_url else super().location
 
     @property
     def accepts_pages(self) -> bool:
@@ -100,17 +114,19 @@ class PublicIndexes:
         """Return a page or a file of a listed host; None if the node's own index is meant."""
         if http.get(CROSS_SITE) or not location:
             return None
-        if sha256 := http.query_params.get("sha256"):
-            return await self._by_hash(http, sha256)
-        is_of_public_index = self._defaults.is_at_public_index(location)
-        if is_of_public_index or (request := await self._request(http)) is None:
+        sha256 = http.query_params.get("sha256", "")
+        if sha256:
+            await self._defaults.load()
+        elif self._defaults.is_at_public_index(location):
             return None
-        if (name := project_from_filename(request.archive_name)) is not None:
-            return (
-                None if await self._is_own_file(request, name) else await self._file(request, name)
-            )
-        address = self._pages.address_in(request)
-        if address is None or address.root in self._defaults.roots:
+        request = await self._request(http)
+        if request is not None and (name := project_from_filename(request.archive_name)):
+            answer = self._any_file if is_reader else self._file_for_stranger
+            return await answer(request, name, sha256)
+        if sha256:
+            raise FileNotFound(_NOT_RELAYED)
+        address = self._pages.address_in(request) if request else None
+        if request is None or address is None or address.root in self._defaults.roots:
             return None
         return await self._page(request, address, is_reader=is_reader)
 
@@ -129,23 +145,32 @@ class PublicIndexes:
     # Pages
 
     async def _page(
-        self, request: ToolRequest, address: PageAddress, *, is_reader: bool
+        self, request: AnonymousRequest, address: PageAddress, *, is_reader: bool
     ) -> Response:
-        # The same words for a private name as for an unknown one.
-        unknown = ProjectNotFound(f"the index has no project {address.name!r}")
-        is_hidden = self._index.is_private(address.name) and not is_reader
-        if is_hidden or not await self._index.may_ask(address.name, address.root):
-            raise unknown
         if request.url != address.url:
             # Each spelling of a name would be a request to the host.
             return Response(None, 301, {"location": self._link(request, address.url)})
+        name = address.name
+        if self._index.is_private(name) and not is_reader:
+            address = PageAddress(address.root, decoy_for(name))
+        with renaming_errors(address.name, name):
+            return await self._page_of_host(request, address, name)
+
+    async def _page_of_host(
+        self, request: AnonymousRequest, address: PageAddress, name: str
+    ) -> Response:
+        """Return the page at an address as that of the project `name`."""
+        unknown = ProjectNotFound(f"the index has no project {name!r}")
+        if not await self._index.may_ask(address.name, address.root):
+            raise unknown
         self._check_room(address.root)
+        asked = request if address.name == name else replace(request, decoy_url=address.url)
         try:
-            page = await self._pages.filtered(request, address)
+            page = renamed_page(await self._pages.filtered(asked, address), name)
         except IndexRefusal as refusal:
             status, target = refusal.response.status, refusal.response.headers.get("location")
             if status in REDIRECTS and target and not refusal.response.has_login:
-                link = self._link(request, urljoin(request.url, target))
+                link = self._link(request, urljoin(request.url, target.replace(address.name, name)))
                 return Response(None, 307, {"location": link})
             # Indexes on object stores, such as PyTorch's, answer 403 for the names that they lack.
             if status in {403, 404}:
@@ -176,18 +201,51 @@ class PublicIndexes:
 
     # Files
 
-    async def _by_hash(self, http: Request, sha256: str) -> Response:
+    async def _file_for_stranger(
+        self, request: AnonymousRequest, name: str, sha256: str
+    ) -> Response | None:
+        """Return what `_any_file` does, and for a private project what an unknown one would get."""
+        if not _has_room_for_decoy(request.archive_name, name):
+            return None
+        if not self._index.is_private(name):
+            return await self._any_file(request, name, sha256)
+        decoy = decoy_for(name)
+        asked = self._with_decoy(request, name)
+        with (
+            renaming_errors(decoy, name),
+            renaming_errors(asked.archive_name, request.archive_name),
+        ):
+            return await self._any_file(asked, decoy, sha256)
+
+    def _with_decoy(self, request: AnonymousRequest, name: str) -> AnonymousRequest:
+        """Return the request for a file with a decoy in place of the name of its project."""
+        decoy = decoy_for(name)
+        is_wheel = request.archive_name.endswith(".whl")
+        rest = request.filename.split("-", 1)[1] if is_wheel else request.filename.rsplit("-", 1)[1]
+        *folders, _ = request.url.split("/")
+        for position, folder in enumerate(folders):
+            # Some indexes have a folder for each project. The listed part of the URL has to stay.
+            is_below_listed = self._defaults.is_public_url("/".join([*folders[:position], decoy]))
+            if position > 2 and is_below_listed and normalize(unquote(folder)) == name:
+                folders[position] = decoy
+        return replace(request, decoy_url="/".join([*folders, quote(f"{decoy}-{rest}")]))
+
+    async def _any_file(self, request: AnonymousRequest, name: str, sha256: str) -> Response | None:
+        """Return a file by its hash, if one is given; None if the node's own index decides."""
+        if sha256:
+            return await self._by_hash(request, name, sha256)
+        return None if await self._is_own_file(request, name) else await self._file(request, name)
+
+    async def _by_hash(self, request: ToolRequest, name: str, sha256: str) -> Response:
         """Return the file with a hash, as a member of the team asks for it."""
-        await self._defaults.load()
-        request = await self._request(http)
-        name = project_from_filename(request.filename) if request else None
-        if not (request and name and is_sha256(sha256) and await self._index.may_ask(name, "")):
-            raise FileNotFound("this node relays no such file")
+        is_archive = request.filename == request.archive_name
+        if not (is_archive and is_sha256(sha256) and await self._index.may_ask(name, "")):
+            raise FileNotFound(_NOT_RELAYED)
         # If upstream needs a login, its files must not become a member's public ones.
         if self._defaults.roots_with_files_at(request.location) and not self._index.is_restricted():
             # Upstream may be a mirror, and the node's only way to the public index.
             try:
-                return await self._serve_own_file(http, sha256, request.filename)
+                return await self._serve_own_file(request.http, sha256, request.filename)
             except FileNotFound:
                 if self._defaults.replaces_file(request.location):
                     raise
@@ -270,6 +328,14 @@ class PublicIndexes:
                     if any(each.sha256 == file.key for each in (await page.decode()).files):
                         return file._replace(sidecar=False)
         return None
+
+
+def _has_room_for_decoy(archive: str, name: str) -> bool:
+    """Return whether a file name is valid, and would be with a decoy. Only such files are relayed.
+
+    Otherwise a stranger could make up a file name that is valid for an unknown project only.
+    """
+    return is_valid_name(name) and is_safe_filename(archive + decoy_for(name))
 
 
 def _is_anonymous(content: PageContent) -> bool:

@@ -1,0 +1,57 @@
+"""How a private name gets the same answer as an unknown one, for a caller who is no reader.
+
+What an unknown name gets depends on the host: 404, 403, a redirect, an empty page, or an error
+during an outage, each after some time. No fixed answer could match all of that. So the node does
+what it would do for an unknown name, but with a *decoy*, a random name that stands for the private
+one. Afterwards it puts the requested name back into the answer. No host hears the private name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hmac
+import secrets
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.simple.page import Page
+
+_KEY = secrets.token_bytes(16)
+
+
+def decoy_for(name: str) -> str:
+    """Return a project name that does not exist.
+
+    It is always the same for a name, so that the node caches its absence, as for any unknown name.
+    """
+    return hmac.digest(_KEY, name.encode(), "sha256").hex()
+
+
+@contextlib.contextmanager
+def renaming_errors(decoy: str, requested: str) -> Iterator[None]:
+    """Raise the errors of the block with the `requested` name in place of a decoy."""
+    try:
+        yield
+    except DpipError as error:
+        if decoy not in error.message + error.hint:
+            raise
+        # A new error, because the cache gives the same one to all clients that wait for a page.
+        renamed = type(error).__new__(type(error))
+        vars(renamed).update(vars(error))
+        renamed.message = error.message.replace(decoy, requested)
+        renamed.hint = error.hint.replace(decoy, requested)
+        renamed.context = {key: value for key, value in error.context.items() if value != decoy}
+        renamed.args = (renamed.message,)
+        raise renamed from None
+
+
+def renamed_page(page: Page, name: str) -> Page:
+    """Return a decoy's page under a name. Some indexes have an empty page for any name."""
+    if page.name == name:
+        return page
+    return replace(page.filtered(lambda project: replace(project, name=name), name), name=name)
