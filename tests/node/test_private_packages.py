@@ -22,7 +22,9 @@ from tests.simple.asking import request_for
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.base.errors import UsageError
+from dpip.ipfs.archive import LocalArchives
 from dpip.ipfs.cid import CID, RAW
+from dpip.ipfs.disk import Archives
 from dpip.node.access.access_control import Readers
 from dpip.store.content_store import opened
 
@@ -125,7 +127,9 @@ def test_only_readers_see_private_names(running: AnyNode, tmp_path: Path) -> Non
 def blocks_of(home: Path, archive: Archive) -> list[CID]:
     """Split an archive of a node into chunks; return its root, its recipe and a leaf."""
     with opened(home) as archives:
-        found = archives.add(archive.sha256)
+        # An upload has chunks only if it is from an older home, or was downloaded before.
+        folder = "uploads" if any(home.glob(f"uploads/*/*/{archive.sha256}")) else "archives"
+        found = Archives(archives.store, LocalArchives(home / folder)).add(archive.sha256)
         assert found.recipe is not None
         [leaf, *_] = leaf_cids(archives, found)
         return [found.root, found.recipe, leaf]

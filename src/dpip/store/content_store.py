@@ -165,7 +165,8 @@ def open_uploads(home: Path) -> UploadStore:
     """
     paths, loaded = Home(home), settings.load({"home": home})
     with disk_errors(home):
-        paths.archives.mkdir(parents=True, exist_ok=True)
+        for folder in (paths.whole_archives, paths.partial_downloads):
+            folder.mkdir(parents=True, exist_ok=True)
     if not loaded.archive_url:
         return open_local_uploads(paths)
     location, question_mark, options = loaded.archive_url.partition("?")
