@@ -124,6 +124,7 @@ class Home:
     guard = _Entry("guard")
     download_history = _Entry("guard/history.sqlite3")
     environments = _Entry("guard/environments")
+    first_seen = _Entry("guard/first-seen")
     uv_caches = _Entry("guard/uv-caches")
     """A file for each cache of uv from which the node removes what its rules forbid."""
 

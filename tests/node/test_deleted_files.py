@@ -226,7 +226,9 @@ def test_a_new_node_gets_a_locked_file_from_a_peer(
         catalog = running.node.stored.catalog
         assert catalog.is_stored(GONE.sha256)
         # Only a lock file says that upstream has had it, so others get it only after its own pin.
-        keep_prefetched(catalog, "install", tmp_path, [GONE.filename], replace=True)
+        keep_prefetched(
+            running.node.stored.state, "install", tmp_path, [GONE.filename], replace=True
+        )
         assert filenames(running.url, "demo") == [OLD.filename]
         command(home, "store", "pin", GONE.filename)
         assert yanked(running) == [GONE.filename]
@@ -304,8 +306,9 @@ def test_a_prefetched_file_is_listed_as_it_was(
         running.wait_until_idle()
         index.projects["demo"].remove(GONE)
         assert filenames(running.url, "demo") == [OLD.filename]
-        catalog = running.node.stored.catalog
-        keep_prefetched(catalog, "install", tmp_path, [GONE.filename], replace=True)
+        keep_prefetched(
+            running.node.stored.state, "install", tmp_path, [GONE.filename], replace=True
+        )
         entry = (page(running.url, "demo") or {})["files"][0]
         assert (entry["yanked"], entry["hashes"]) == (YANK_REASON, {"sha256": GONE.sha256})
         assert (entry["requires-python"], entry["upload-time"]) == (">=3.8", GONE.upload_time)

@@ -168,6 +168,7 @@ def test_a_damaged_catalog_is_rebuilt_from_the_disk(tmp_path: Path, damage: str)
             get(f"{running.simple}demo/")
             get(running.url + path)
             running.stop()
+    assert dpip("store", "pin", "demo", "--home", str(home)).returncode == 0
     database = home / "cache.db"
     data = bytearray(database.read_bytes())
     start = {"header": 0, "middle": 4096, "empty-page": len(data) // 2}[damage]

@@ -32,6 +32,7 @@ from dpip.settings import Settings
 from dpip.store import shared_state
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
+from dpip.store.quarantine import Quarantine
 from dpip.store.shared_packages import copy_pages
 from dpip.store.state import StateLost
 
@@ -70,6 +71,15 @@ def test_a_change_holds_on_other_guests_before_the_keeper_has_seen_it(keeper: Pa
     assert not list(Home(keeper).changes.iterdir())
     changes.change(keeper, changes.remove_route, pattern="acme-*")
     assert routes(one) == routes(two) == {}
+
+
+def test_a_quarantine_that_a_guest_learns_of_holds_on_all_machines(keeper: Path) -> None:
+    quarantine = Quarantine("upstream", "demo", "steals keys", since=1.0)
+    with Databases(guest_of(keeper, "one")) as databases:
+        databases.quarantines.update({("upstream", "demo"): lambda _: quarantine})
+    for home in (guest_of(keeper, "two"), keeper):
+        with Databases(home) as databases:
+            assert databases.quarantines.in_force == [quarantine]
 
 
 def test_a_change_that_needs_the_keeper_is_refused_and_undone(keeper: Path) -> None:

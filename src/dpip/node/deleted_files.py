@@ -31,6 +31,7 @@ from msgspec import structs
 
 from dpip.base.errors import DpipError
 from dpip.cache.pages.clients import IndexRefusal
+from dpip.cache.pages.quarantines import last_quarantine
 from dpip.ipfs.disk import PIN, Pins
 from dpip.node.rules import ReleaseRules
 from dpip.simple.codecs import file_keys
@@ -41,6 +42,7 @@ from dpip.simple.repository import FileNotFound
 from dpip.store.catalog import deletions
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, FileRecord
 from dpip.store.catalog.page_values import DecodedPage
+from dpip.store.catalog.quarantine_keys import quarantined_file
 from dpip.store.catalog.tombstones import CLAIMED, Reason
 from dpip.store.content_store import ipfs_errors
 from dpip.store.prefetched import prefetched_names, stored_hashes
@@ -119,7 +121,7 @@ class DeletedFiles:
 
     def require_kept(self, file: FileRecord) -> None:
         """Raise FileNotFound unless a deleted archive by URL is pinned or prefetched. Blocks."""
-        if not (self._is_pinned(file) or file.filename in prefetched_names(self._stored.catalog)):
+        if not (self._is_pinned(file) or file.filename in prefetched_names(self._stored.state)):
             # By its hash, because many archives have a name such as v1.0.tar.gz.
             raise FileNotFound(
                 f"the host has deleted {file.filename}, but the node has a copy",
@@ -157,7 +159,7 @@ class DeletedFiles:
             # The team's node, a bucket or its old URL may still have such a file. That is tried
             # only if the command would fail anyway: a tool might prefer it to one that it can get.
             wanted = locked
-        prefetched = prefetched_names(catalog) if stored - wanted else set()
+        prefetched = prefetched_names(self._stored.state) if stored - wanted else set()
 
         def is_kept(file: DeletedFile) -> bool:
             # Prefetching a stranger's project must not add a release to anybody else's page.
@@ -239,7 +241,8 @@ class DeletedFiles:
             return None
         if page.absent and page.http_status not in _NOT_FOUND:
             return None
-        if not is_locked and deletions.last_quarantine(catalog, name) is None:
+        quarantine = last_quarantine(catalog, page)
+        if not is_locked and quarantine is None:
             return None
         if await asyncio.to_thread(catalog.files_named, name, filename, listed=True):
             return None
@@ -247,6 +250,17 @@ class DeletedFiles:
         root = index_url.removesuffix(UNVERIFIED) or self._index.upstream.root
         url = f"{root}{name}{CLAIMED}{sha256}/{filename}"
         record = FileRecord(sha256, filename, name, url, sha256, index_url=index_url)
+        # A lock file must not block a listed file by giving its hash another name.
+        if quarantine is not None and not catalog.lists(name, sha256):
+            # The index may have deleted it during the quarantine, even if that has ended since.
+            await asyncio.to_thread(
+                self._stored.quarantines.update,
+                {
+                    (quarantine.source, name): lambda last: (
+                        last and last.with_files([quarantined_file(record)])
+                    )
+                },
+            )
         await asyncio.wrap_future(deletions.put_never_listed(catalog, record, now))
         if catalog.tombstone(record)[0] not in {Reason.DELETED, Reason.QUARANTINED}:
             # A page has listed another file under this name.

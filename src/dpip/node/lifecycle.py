@@ -8,6 +8,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import DpipError
 from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
 from dpip.node.core import TRAFFIC_MARK
@@ -17,6 +18,7 @@ from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
 from dpip.node.readiness import CHECK_INTERVAL
 from dpip.store.content_store import ipfs_errors
+from dpip.store.kept_pages import KeptPages
 from dpip.store.rebuild import compute_missing_cids
 
 if TYPE_CHECKING:
@@ -45,6 +47,8 @@ class Node:
         self.live_settings = [name for names in extensions.live_settings for name in names]
         """The settings that can change without a restart."""
         self._services = extensions.services
+        self._kept_pages = KeptPages(self.stored.state, self.stored.catalog)
+        self._kept_at_commit = -1
         self._extend(extensions)
         self._http = NodeApplication(core, extensions, launch or Launch())
         self.routes, self.application = self._http.routes, self._http.asgi
@@ -89,6 +93,7 @@ class Node:
         start("check of the home", self.core.losses.run_round, every=HOME_CHECK_INTERVAL)
         start("usage records", self._save_uses, every=SAVE_INTERVAL)
         start("traffic statistics", self._save_traffic, every=SAVE_INTERVAL)
+        start("kept pages", self._keep_pages, every=SAVE_INTERVAL)
         start("self-check", self._check_self, every=CHECK_INTERVAL)
         if not self.settings.offline:
             start("upstream", self.index.upstream.watch)
@@ -98,6 +103,7 @@ class Node:
         await self.supervisor.stop()
         await self.pages.aclose()
         await self.core.downloader.close()
+        await self._keep_pages()
         await self._save_traffic()
         for service in reversed(self._services):
             await service.aclose()
@@ -138,6 +144,21 @@ class Node:
             with ipfs_errors():
                 await asyncio.to_thread(self.stored.contents.touch, now)
             self.core.files.used.difference_update(now)
+
+    async def _keep_pages(self) -> None:
+        """Update what `state.db` has of the pages of pinned and prefetched files."""
+
+        def save() -> None:
+            with ipfs_errors():
+                self._kept_pages.save(self.stored.contents.pinned_names())
+
+        if (commits := self.stored.catalog.commits) != self._kept_at_commit:
+            self._kept_at_commit = commits
+            try:
+                await asyncio.to_thread(save)
+            except DpipError as error:
+                # The earlier copy stays, and the next write to the catalog leads here again.
+                log.warning("cannot save the pages of pinned files: %s", error.message)
 
     async def _save_traffic(self) -> None:
         if self.core.traffic.has_changed:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
     from dpip.base.errors import DpipError
     from dpip.base.handlers.responses import Handler
     from dpip.ipfs import Blockstore
@@ -45,8 +47,18 @@ class ReleaseRules:
     async def check_file(self, key: str, filename: str) -> None:
         """Raise a DpipError if a file of the node's own index must not be sent. `key` may be ""."""
 
-    async def check_filename(self, filename: str) -> None:
-        """Raise a DpipError if a file of this name must not be sent, whichever host has it."""
+    def has_quarantine(self, name: str) -> bool:
+        """Return whether any index has put files of a project in quarantine."""
+        return False
+
+    async def check_filename(
+        self, filename: str, url: str = "", indexes: Collection[str] = (), sha256: str = ""
+    ) -> None:
+        """Raise a DpipError if a file of this name must not be sent.
+
+        A block applies whichever host has the file. A quarantine depends on its `url`, on the
+        `indexes` that the command uses on that host, and on its hash if that is known.
+        """
 
     def refusal(self, file: FileRecord) -> DpipError | None:
         """Return the error for a file of any index that must not be sent. Blocks."""
@@ -60,8 +72,14 @@ class ReleaseRules:
         `is_deleted`: its host has said so, which the catalog does not know.
         """
 
-    def guard_files(self, index_url: str, serve: FileHandler) -> FileHandler:
-        """Return `serve` without the withheld files."""
+    def guard_files(
+        self, index_url: str, serve: FileHandler, *, by_url: bool = False
+    ) -> FileHandler:
+        """Return `serve` without the withheld files.
+
+        With `by_url`, the URL is upstream's or has passed `check_filename`. So it does not matter
+        what extra indexes say about a file with the same hash.
+        """
         return serve
 
     def guard_blocks(self, blocks: Blockstore) -> Blockstore:

@@ -48,7 +48,7 @@ from dpip.ipfs.errors import (
 )
 from dpip.ipfs.recipes import Search
 from dpip.store.owner_files import OwnerFiles
-from dpip.store.prefetched import prefetched_hashes
+from dpip.store.prefetched import prefetched_names, stored_hashes
 from dpip.store.shared_packages import GuestArchives
 from dpip.store.sqlite import DatabaseTooNew
 from dpip.store.uploads import UploadStore
@@ -290,9 +290,10 @@ class Limit:
     def spared(self) -> set[str]:
         """Return the archives that stay besides pinned ones: uploads, prefetched, a mirror's."""
         home, catalog = self.databases.home, self.databases.catalog
+        prefetched = stored_hashes(catalog, prefetched_names(self.databases.state))
         # Nothing here could delete the file of an upload. Sparing it keeps its CID and its record,
         # and the uploads of an older home until its first check has taken them out of the cache.
-        found = self.databases.state.listed_upload_hashes() | prefetched_hashes(catalog)
+        found = self.databases.state.listed_upload_hashes() | prefetched
         if home.mirror_config.is_file():
             # A mirror must stay complete. What the owner's tools have got from other indexes is
             # only cached, and may go.

@@ -1,6 +1,6 @@
 """The files that prefetched projects need. The size limit of the store spares them.
 
-Each install has a mark in the catalog, with the path of its project and the names of its files. The
+Each install has a row in `state.db`, with the path of its project and the names of its files. The
 next prefetch replaces it, and it no longer counts once that path is gone.
 """
 
@@ -15,31 +15,35 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.store.catalog.catalog import Catalog
-
-_PREFIX, _BEHIND = "prefetched ", "prefetched!"
+    from dpip.store.state import State
 
 
 def keep_prefetched(
-    catalog: Catalog, install: str, project: Path, filenames: Iterable[str], *, replace: bool
+    state: State, install: str, project: Path, filenames: Iterable[str], *, replace: bool
 ) -> None:
     """Keep files for an install, which any text identifies; with `replace`, only these."""
     names = set(filenames)
-    if not replace and (mark := catalog.get_mark(_PREFIX + install)):
-        names.update(json.loads(mark)[1])
-    value = json.dumps([str(project.parent.resolve() / project.name), sorted(names)])
-    catalog.set_mark(_PREFIX + install, value).result()
+    # As JSON, because a path need not be valid Unicode.
+    path = json.dumps(str(project.parent.resolve() / project.name))
+    with state.transaction() as connection:
+        query = "SELECT filenames FROM prefetches WHERE install=?"
+        if not replace and (row := connection.execute(query, (install,)).fetchone()):
+            names.update(json.loads(row[0]))
+        connection.execute(
+            "INSERT INTO prefetches (install, path, filenames) VALUES (?,?,?) ON CONFLICT (install)"
+            " DO UPDATE SET path=excluded.path, filenames=excluded.filenames",
+            (install, path, json.dumps(sorted(names))),
+        )
 
 
-def prefetched_hashes(catalog: Catalog) -> set[str]:
-    """Return the SHA-256 of the stored archives that existing projects need."""
-    return stored_hashes(catalog, prefetched_names(catalog))
-
-
-def prefetched_names(catalog: Catalog) -> set[str]:
-    """Return the names of the files that existing projects need."""
-    marks = catalog.read("SELECT value FROM marks WHERE key>? AND key<?", _PREFIX, _BEHIND)
-    installs = (json.loads(value) for (value,) in marks)
-    return {name for path, files in installs if os.path.lexists(path) for name in files}
+def prefetched_names(state: State, *, with_missing: bool = False) -> set[str]:
+    """Return the names of the files that projects need; `with_missing`, even if they are gone."""
+    return {
+        name
+        for path, filenames in state.read("SELECT path, filenames FROM prefetches")
+        if with_missing or os.path.lexists(json.loads(path))
+        for name in json.loads(filenames)
+    }
 
 
 def stored_hashes(catalog: Catalog, names: Iterable[str]) -> set[str]:

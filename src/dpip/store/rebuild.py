@@ -1,52 +1,51 @@
-"""Rebuild a lost or damaged catalog from the archives on disk."""
+"""Tell a new catalog of the archives on disk."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import defaultdict
+from itertools import chain
 from typing import TYPE_CHECKING
 
-from dpip.simple.model import File, Project
 from dpip.simple.names import project_from_filename
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
-from dpip.store.catalog.records import ArchiveRecord, PageRecord
+from dpip.store.catalog.file_records import FOUND_ON_DISK, FileRecord
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.soundness import hash_archive
 
 if TYPE_CHECKING:
-    from collections.abc import Container
+    from collections.abc import Iterable
 
-    from dpip.ipfs.archive import ArchiveStore
+    from dpip.ipfs.archive import ArchiveStore, StoredArchive
+    from dpip.ipfs.disk import Archive, Archives
     from dpip.store.catalog.catalog import Catalog
 
 
 log = logging.getLogger(__name__)
 
 
-def rebuild_catalog(
-    catalog: Catalog, archives: ArchiveStore, now: float, unlisted: Container[str]
-) -> int:
-    """Record every archive on disk that the catalog lacks; return their number.
+def record_archives(catalog: Catalog, archives: Archives, now: float) -> int:
+    """Record the archives on disk in a new catalog; return the number that it lacked.
 
-    Projects without a page get one that lists the stored files, so that they install without
-    upstream. The `unlisted` hashes are left off these pages: they are from other indexes.
+    No page lists them: anybody who may ask the node for a file can choose its name. They are
+    recorded under the project in that name only so that blocks and private routes apply to them.
     """
-    catalog.expire_all_pages().result()
-    lost: dict[str, list[File]] = defaultdict(list)
-    found = 0
-    for stored in archives:
-        sha256, filename = stored.sha256, stored.filename
-        if catalog.archive(sha256) is None:
-            record = ArchiveRecord(sha256, filename, stored.size, None, "disk", now)
-            catalog.put_archive(record).result()
-            found += 1
-        name = None if sha256 in unlisted else project_from_filename(filename)
-        if name and catalog.project(name) is None:
-            lost[name].append(File(filename, url="", hashes={"sha256": sha256}, size=stored.size))
-    for name, files in lost.items():
-        expired = PageRecord(name, confirmed_at=0.0)
-        catalog.put_page(expired, Project(name, tuple(files))).result()
-    return found
+    in_chunks = (archive for archive in archives.listing() if archive.recipe is not None)
+    stored: Iterable[StoredArchive | Archive] = chain(archives.files, in_chunks)
+    lacked = 0
+    for archive in stored:
+        sha256, filename = archive.sha256, archive.filename
+        known = catalog.archive(sha256)
+        # A command may have stored it before the first start of a node.
+        is_new = known and known.origin != "disk" and catalog.set_aside is None
+        if is_new or (known and catalog.projects_of([sha256])):
+            continue
+        name = project_from_filename(filename) or ""
+        file = FileRecord(sha256, filename, name, "", sha256, index_url=FOUND_ON_DISK)
+        record = ArchiveRecord(sha256, filename, archive.size, None, "disk", now)
+        catalog.put_archive(record, file, is_from_url=False).result()
+        lacked += known is None
+    return lacked
 
 
 async def compute_missing_cids(catalog: Catalog, archives: ArchiveStore) -> None:

@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-_PASSED_ON = ("rulings", "routes", "owner_log")
+_PASSED_ON = ("rulings", "routes", "owner_log", "quarantines")
 """The tables that a guest may change. Their rows need nothing else, and have keys."""
-_OF_EACH_NODE = ("teams", "own_rules", "known_serials")
+_OF_EACH_NODE = ("teams", "own_rules", "known_serials", "kept_pages")
 """The tables that each node writes for itself."""
 _Row = tuple[Any, ...]
 _Change = dict[str, tuple[list[_Row], list[_Row]]]

@@ -173,6 +173,14 @@ class State:
             connection.execute("BEGIN IMMEDIATE")
             yield connection
 
+    @contextlib.contextmanager
+    def transaction_for_all_machines(self) -> Iterator[sqlite3.Connection]:
+        """Like `transaction`, for a change that the node of a guest passes on to the others."""
+        passing_on = self.passing_on() if self._home.is_guest else contextlib.nullcontext()
+        with self.connection() as connection, passing_on, connection:
+            connection.execute("BEGIN IMMEDIATE")
+            yield connection
+
     def read(self, query: str, *values: object) -> list[Any]:
         """Return the rows of a query."""
         with self.connection() as connection:
@@ -304,8 +312,8 @@ class State:
         return bool(self.read("SELECT 1 FROM tokens WHERE projects='[]' LIMIT 1"))
 
     def has_rulings(self) -> bool:
-        """Return whether anything was ever blocked or allowed."""
-        return bool(self.read("SELECT 1 FROM rulings LIMIT 1"))
+        """Return whether anything was ever blocked, allowed or in quarantine."""
+        return bool(self.read("SELECT 1 FROM rulings UNION ALL SELECT 1 FROM quarantines LIMIT 1"))
 
 
 @contextlib.contextmanager

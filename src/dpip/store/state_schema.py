@@ -10,8 +10,13 @@ keep a home and a backup of the new format for the tests: see `tests/contract/ma
 from __future__ import annotations
 
 import re
+from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import DatabaseFormat, Migration
+
+if TYPE_CHECKING:
+    import sqlite3
+    from pathlib import Path
 
 _OLDEST_TABLES = """
 CREATE TABLE tokens (
@@ -57,9 +62,22 @@ CREATE TABLE owner_log (
   at DOUBLE PRECISION NOT NULL, step TEXT NOT NULL, subject TEXT NOT NULL, author TEXT NOT NULL,
   detail TEXT NOT NULL, PRIMARY KEY (step, subject, at)
 );
+CREATE TABLE quarantines (
+  source TEXT NOT NULL, project TEXT NOT NULL, body TEXT NOT NULL, PRIMARY KEY (source, project)
+);
+CREATE TABLE prefetches (install TEXT PRIMARY KEY, path TEXT NOT NULL, filenames TEXT NOT NULL);
+CREATE TABLE prefetch_trials (install TEXT PRIMARY KEY, result TEXT NOT NULL);
+CREATE TABLE kept_pages (project TEXT PRIMARY KEY, excerpts BLOB NOT NULL);
 """
 
-MIGRATIONS = {4: Migration(_FORMAT_4)}
+
+def _carry_over_from_cache(state: sqlite3.Connection, folder: Path) -> None:
+    from dpip.store.from_cache import carry_over  # noqa: PLC0415 - slow, rarely needed
+
+    carry_over(state, folder)
+
+
+MIGRATIONS = {4: Migration(_FORMAT_4, then=(_carry_over_from_cache,))}
 """By the format that each leads to."""
 
 _SCHEMA = _OLDEST_TABLES + "".join(migration.sql for migration in MIGRATIONS.values())

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 from dpip.base.http.urls import without_credentials
 from dpip.ipfs.disk import INDEX, ArchiveBlockstore, Archives
 from dpip.store import disk_reserve
+from dpip.store.catalog.schema import IS_NEW
 from dpip.store.content_store import open_blocks, open_uploads
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
-from dpip.store.rebuild import rebuild_catalog
+from dpip.store.rebuild import record_archives
 from dpip.store.shared_packages import copy_pages
 from dpip.store.sqlite import DAMAGED
 
@@ -55,11 +56,12 @@ class Stores(Databases):
         if remade:
             text = "%s could not be read and was rebuilt"
             log.warning(text, self.home.blocks / INDEX, extra=DAMAGED)
-        catalog = self.catalog
-        is_empty = not any(catalog.totals().values())
-        if catalog.set_aside is not None or (is_empty and next(iter(archives), None) is not None):
-            found = rebuild_catalog(catalog, archives, time.time(), self.owner_files)
-            log.warning("%s lacked %d stored archives", self.home.catalog, found, extra=DAMAGED)
+        if self.catalog.get_mark(IS_NEW) is not None:
+            if lacked := record_archives(self.catalog, self.contents, time.time()):
+                log.warning(
+                    "%s lacked %d stored archives", self.home.catalog, lacked, extra=DAMAGED
+                )
+            self.catalog.delete_mark(IS_NEW)
         disk_reserve.refill(home, was_full=was_full)
 
 

@@ -37,7 +37,7 @@ from dpip.ipfs.errors import InvalidBlock, NotFound
 from dpip.ipfs.unixfs import children, get
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.file_records import PUBLIC_URLS
+from dpip.store.catalog.file_records import FOUND_ON_DISK, PUBLIC_URLS
 from dpip.store.owner_files import OwnerFiles, ReaderFiles
 
 if TYPE_CHECKING:
@@ -226,6 +226,7 @@ class PrivateFiles:
         for first, last in table - self._table:
             until = last if last == first else first + _END
             self.add(self._catalog.file_keys(first, until))
+            self.add(self._catalog.for_index(FOUND_ON_DISK).file_keys(first, until))
         self._table = table
 
     def is_private(self, key: str) -> bool:

@@ -37,6 +37,7 @@ from dpip.cache.pages.freshness import (
     is_older,
     retry_after,
 )
+from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import is_filtering
 from dpip.simple.client import decoded
@@ -388,6 +389,9 @@ class PageCache:
         if stored and stored.content and client.can_use(stored.content):
             # After a write has failed, the validators are those of the page before.
             known = None if self.catalog.is_unsaved(name) else stored.record.validators
+            if contradicts_quarantine(self.catalog, stored.record):
+                # Only a whole page can end a quarantine.
+                known = None
         was_expired = name in self._expired
         # An `expire` from now on is about a change that this answer may lack.
         self._expired.discard(name)
@@ -443,7 +447,9 @@ class PageCache:
             page = Page(name, received, self.catalog.index_url)
             if not client.may_store(fetched.response):
                 return page
-            if self.catalog.page_record(name) is None:
+            # The rules have to know at once if this page ends a quarantine.
+            quarantine = last_quarantine(self.catalog, PageRecord(name, now, source=self._source))
+            if self.catalog.page_record(name) is None and quarantine is None:
                 # There is nothing to compare the page with, so the tool need not wait for it.
                 write = partial(self._store_first, lookup, fetched.response, now)
                 # The files that are downloaded meanwhile would not be stored under their sender.

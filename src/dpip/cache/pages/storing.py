@@ -6,11 +6,12 @@ import asyncio
 import dataclasses
 from typing import TYPE_CHECKING
 
+from dpip.cache.pages.quarantines import last_quarantine, update_quarantine
 from dpip.simple.model import keep_yanked
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.senders import joint_sender
-from dpip.store.catalog.tombstones import removal_reasons
+from dpip.store.catalog.tombstones import QUARANTINED, removal_reasons
 
 if TYPE_CHECKING:
     from dpip.simple.client import Fetched
@@ -49,6 +50,9 @@ async def store_page(
         origin=fetched.index_url,
         sender=sender,
     )
+    if record.status == QUARANTINED or last_quarantine(catalog, record):
+        # First, so that it applies even if the page cannot be stored.
+        await asyncio.to_thread(update_quarantine, catalog, record, project, fetched)
     # Filters and merges replace the project, and then the response no longer stands for it.
     response = fetched.response if project == fetched.decoded else None
     reasons = removal_reasons(project, fetched.left_out)

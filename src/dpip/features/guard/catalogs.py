@@ -7,6 +7,7 @@ It may also be a company's, so a name that only extra indexes have is kept from 
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from dpip.base.popular_names import PROJECTS
@@ -16,6 +17,9 @@ from dpip.simple.names import normalize
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from dpip.features.guard.policy import QuarantineOf
     from dpip.features.guard.rules import Notice
 
 _ARCHIVE = re.compile(r"(?i).{,255}\.(?:whl|zip|egg|t[gbxl]z|tar(?:\.\w+)?)")
@@ -31,12 +35,14 @@ class ExtraIndexGuard(Guard):
         self._main = main
         self.warnings = main.warnings
 
-    def about_file(self, key: str, filename: str) -> Notice | None:
+    def about_file(
+        self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
+    ) -> Notice | None:
         """Return the notice of a file. A copy of a file that is blocked upstream is blocked too."""
-        same = self._main.about_file(key, "")
+        same = self._main.about_file(key, "", quarantine_of or self.quarantines.of_file)
         if same is not None and same.filename and same.kind is NoticeKind.BLOCKED:
             return same
-        return super().about_file(key, filename)
+        return super().about_file(key, filename, quarantine_of)
 
 
 class Guards:
@@ -62,19 +68,32 @@ class Guards:
         """Return whether an extra index has a project that is not known to be public."""
         if not name or name in PROJECTS or self.main.known_files(name):
             return False
-        return bool(self.main.catalog.indexes_with_files(name))
+        if self.main.quarantines.of_project(name):
+            return False
+        return bool(
+            self.main.policy.quarantines.of_project(name)
+            or self.main.catalog.indexes_with_files(name)
+        )
 
-    def check_filename(self, filename: str) -> None:
-        """Raise PackageBlocked if a file of this name is blocked, whichever host has it."""
+    def check_filename(
+        self, filename: str, url: str, indexes: Collection[str], sha256: str
+    ) -> None:
+        """Raise PackageBlocked if a file of this name is blocked; see `ReleaseRules`."""
         if not _ARCHIVE.fullmatch(filename):
             return
         # In `a-1-2.tar.gz`, the project is `a` or `a-1`.
         for name in (
             normalize(filename[: at.start()]) for at in _BEFORE_VERSION.finditer(filename)
         ):
-            for guard in self.all(name):
-                known = guard.catalog.files_named(name, filename, listed=False)
-                by_name = guard.block_rules(name).block(version_of(name, filename), filename)
-                for notice in (by_name, *(guard.about_file(file.key, filename) for file in known)):
-                    if notice is not None and notice.kind is NoticeKind.BLOCKED:
-                        raise PackageBlocked(notice.message, hint=notice.hint)
+            quarantine = self.main.quarantines.of_url(name, filename, url, indexes, sha256)
+            rules = replace(self.main.rules(name), quarantine=quarantine)
+            by_name = rules.block(version_of(name, filename), filename, sha256)
+            # Only the URL says whose quarantine applies: any index can list a file of this name.
+            by_hash = (
+                guard.about_file(file.key, filename, lambda *_: None)
+                for guard in self.all(name)
+                for file in guard.catalog.files_named(name, filename, listed=False)
+            )
+            for notice in (by_name, *by_hash):
+                if notice is not None and notice.kind is NoticeKind.BLOCKED:
+                    raise PackageBlocked(notice.message, hint=notice.hint)

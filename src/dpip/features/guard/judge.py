@@ -9,9 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import unquote, urlsplit
 
+from msgspec import structs
 from packaging.utils import InvalidWheelFilename, parse_wheel_filename
 
 from dpip.base.errors import DpipError
@@ -20,7 +23,8 @@ from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line, version_of
 from dpip.simple.page import Freshness, PageRequest
-from dpip.store.catalog.file_records import BY_URL
+from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
+from dpip.store.catalog.quarantine_keys import location_digest
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
@@ -31,6 +35,7 @@ if TYPE_CHECKING:
     from dpip.simple.model import File
     from dpip.simple.page import Page
     from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.quarantine import Quarantine
 
 _T = TypeVar("_T")
 
@@ -47,7 +52,8 @@ class RulesJudge:
     def suspects(self, names: Collection[str]) -> Suspects:
         """Return which of these projects, and what else, the rules may forbid."""
         with_file, unknown = self._blocked_files()
-        found = [n for n in names if n in with_file or self._guard.block_rules(n).names_project]
+        with_file |= {each.project for each in self._guard.policy.quarantines.in_force}
+        found = [n for n in names if n in with_file or self._guard.rules(n).names_project]
         return Suspects(found, unknown, self._core.index.routes().patterns())
 
     def forbidden(self, copies: Sequence[Copy]) -> list[Judgement]:
@@ -121,10 +127,57 @@ class RulesJudge:
         # Listing the files decodes a page, so it is done only where it can change the answer.
         if copy.project in with_blocked_file:
             hashes += [file.sha256 for file in self._files(copy) if file.sha256]
-        rules = self._guard.block_rules(copy.project)
+        rules = replace(self._guard.rules(copy.project), quarantine=None)
         notices = (rules.block(copy.version, "", sha256) for sha256 in hashes)
         notice = next(filter(None, notices), None)
+        if notice is None and (quarantine := self._quarantine(copy)):
+            # That it covers this copy is settled, although the copy may not say which file it was.
+            rules = replace(rules, quarantine=structs.replace(quarantine, ended_at=None))
+            notice = rules.block(copy.version)
         return Judgement(copy, Fault.BLOCKED, notice.message) if notice else None
+
+    def _quarantine(self, copy: Copy) -> Quarantine | None:
+        """Return the quarantine that covers a copy; `quarantines.py` has the principle."""
+        name, scope = copy.project, self._guard.quarantines
+        if not self._guard.policy.quarantines.of_project(name):
+            return None
+        own = scope.of_project(name)
+        if own and any(own.has_listed(sha256=sha256) for sha256 in copy.hashes):
+            return own
+        if copy.url:
+            filename = unquote(urlsplit(copy.url).path.rpartition("/")[2])
+            return scope.of_url(name, filename, copy.url, self._indexes_of_download(copy))
+        if own is None:
+            return None
+        release, catalog = Subject(name, copy.version).key, self._guard.catalog
+
+        def is_of_release(filename: str) -> bool:
+            return Subject(name, version_of(name, filename)).key == release
+
+        covered = [file for file in own.files if is_of_release(file.filename)]
+        is_listed = any(is_of_release(file.filename) for file in catalog.files(name))
+        if not own.is_active and (is_listed or not covered):
+            return None
+        # An installed package does not say which index it is from, but the store may.
+        if catalog.stored_keys(file.sha256 for file in covered if file.url_digest):
+            return own
+        others = (file.key for file in scope.files_of_others(own) if is_of_release(file.filename))
+        return None if catalog.stored_keys(others) else own
+
+    def _indexes_of_download(self, copy: Copy) -> list[str]:
+        """Return the extra indexes that link to a download in uv's cache, as to one on a CDN.
+
+        If such a link is a lie, that costs uv another download and no more.
+        """
+        is_note = not copy.tags and os.path.isfile(copy.place)  # noqa: PTH113 - never raises
+        if not is_note or self._core.defaults.roots_with_files_at(location_of(copy.url)):
+            return []
+        digest = location_digest(copy.url)
+        quarantines = self._guard.policy.quarantines.of_project(copy.project)
+        indexes = [q.source for q in quarantines if q.host and q.has_listed(url_digest=digest)]
+        files = _on_pages(self._files(copy))
+        indexes += [f.index_url for f in files if f.index_url and location_digest(f.url) == digest]
+        return [url.removesuffix(UNVERIFIED) for url in indexes]
 
     def _foreign(self, copies: Sequence[Copy]) -> list[Judgement]:
         left = [copy for copy in copies if not self._guard.is_public(copy.project)]

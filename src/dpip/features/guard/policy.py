@@ -9,6 +9,7 @@ import threading
 import time
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,8 @@ from dpip.base.errors import DpipError
 from dpip.base.quantities import parse_duration
 from dpip.features.guard import alarms
 from dpip.features.guard.advisories import Advisories
+from dpip.features.guard.first_seen import first_seen
+from dpip.features.guard.quarantines import QuarantineScope
 from dpip.features.guard.rules import (
     TEAM_ISSUER,
     Action,
@@ -37,12 +40,15 @@ from dpip.features.guard.rules import (
 from dpip.features.guard.store import RulingLog, team_rules, team_serial
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.news.trust import key_hash
+from dpip.home import Home
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of, uploads_of
 from dpip.store.catalog import deletions
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL
-from dpip.store.catalog.tombstones import NEVER_LISTED, QUARANTINED, Reason, has_vanished
+from dpip.store.catalog.tombstones import NEVER_LISTED, Reason, has_vanished
+from dpip.store.quarantine import with_report_of_team
+from dpip.store.quarantine_table import Quarantines
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -50,7 +56,11 @@ if TYPE_CHECKING:
     from dpip.features.guard.osv import Advisory
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.quarantine import Quarantine
     from dpip.store.state import State
+
+    QuarantineOf = Callable[[str, str, str], Quarantine | None]
+    """Takes the project, the name and the SHA-256 of a file."""
 
 log = logging.getLogger(__name__)
 MAX_REMEMBERED = 20_000
@@ -59,9 +69,13 @@ _NO_INDEX = frozenset({PRIVATE, TEAM})
 
 
 class GuardPolicy:
-    """The rules of a home, in memory. `version` grows whenever `reload` finds a change."""
+    """The rules of a home, in memory. A node passes the `quarantines` that its pages change."""
 
-    def __init__(self, settings: Settings, state: State) -> None:
+    def __init__(
+        self, settings: Settings, state: State, quarantines: Quarantines | None = None
+    ) -> None:
+        self.quarantines = quarantines or Quarantines(state)
+        self.first_seen = Home(settings.home).first_seen
         self._settings = settings
         self.feed_count = len(settings.osv_feeds)
         self._issuers = {"", *map(key_hash, settings.trusted_nodes)}
@@ -77,7 +91,7 @@ class GuardPolicy:
         self.by_hash: dict[str, Ruling] = {}
         self.locked: frozenset[str] = frozenset()
         """The hashes in the lock files of the commands that are running."""
-        self.version = 0
+        self._version = 0
         self.feeds_tried = asyncio.Event()
         if self.advisories.is_complete:
             self.feeds_tried.set()
@@ -86,16 +100,20 @@ class GuardPolicy:
         self.reload()
 
     @property
+    def version(self) -> int:
+        """A number that grows whenever a rule or a quarantine changes."""
+        return self._version + self.quarantines.version
+
+    @property
     def has_rules(self) -> bool:
         """Whether bypassing the node could install something that it withholds."""
         return bool(self.longest_cooldown) or self.has_blocks
 
     @property
     def has_blocks(self) -> bool:
-        """Whether rulings, feeds or a team may block a release."""
-        return bool(
-            self._settings.osv_feeds or self._settings.team or self.team_serial or self.blocks
-        )
+        """Whether rulings, quarantines, feeds or a team may block a release."""
+        has_sources = self._settings.osv_feeds or self._settings.team or self.team_serial
+        return bool(has_sources or self.blocks or self.quarantines.in_force)
 
     @property
     def longest_cooldown(self) -> float:
@@ -133,6 +151,7 @@ class GuardPolicy:
         """Apply new rulings, feeds and `locked` hashes. Thread-safe."""
         with self._reloading:
             self.advisories.reload()
+            self.quarantines.reload()
             position = self.log.position()
             serial = team_serial(self._stored)
             state = (position, self.advisories.version, self.locked, serial)
@@ -140,12 +159,32 @@ class GuardPolicy:
                 return
             if serial != self.team_serial:
                 self.team, self.team_serial = team_rules(self._stored), serial
+                self._add_quarantines_of_team()
             own = [r for r in self.log.latest() if self.trusts(r.issuer)]
             self._use([*own, *map(_from_team, self.team.rulings)])
             for ruling in self.log.entries(self._position):
                 log.warning("%s", describe(ruling))
             self._position, self._state = position, state
-            self.version += 1
+            self._version += 1
+
+    def quarantines_for_team(self) -> list[Quarantine]:
+        """Return upstream's quarantines, without its URL and the files that it never listed."""
+        return [
+            msgspec.structs.replace(
+                each, origin="", serial=None, files=tuple(f for f in each.files if f.url_digest)
+            )
+            for each in self.quarantines.of_source(DEFAULT_SOURCE)
+        ]
+
+    def _add_quarantines_of_team(self) -> None:
+        # They become the member's own, so that they outlast a restore of the team's node.
+        self.quarantines.update(
+            {
+                (each.source, each.project): partial(with_report_of_team, reported=each)
+                for each in self.team.quarantines
+                if each.source == DEFAULT_SOURCE
+            }
+        )
 
     def period(self) -> tuple[int, float]:
         """Return a value that stays the same for as long as a decision may be reused."""
@@ -207,7 +246,8 @@ class Guard:
         self.catalog = catalog
         self.source_of = source_of
         self._upstream = upstream
-        self._checked: dict[tuple[str, str], Notice | None] = {}
+        self.quarantines = QuarantineScope(policy.quarantines, catalog, source_of, upstream)
+        self._checked: dict[tuple[str, str, bool], Notice | None] = {}
         self._checked_at = (0, 0.0)
         self._young: dict[str, tuple[object, dict[str, Notice]]] = {}
         self.activity = ClientActivity()
@@ -227,6 +267,7 @@ class Guard:
     def rules(self, name: str) -> ProjectRules:
         """Return the rules of the policy for a project."""
         policy, source = self.policy, self.source_of(name)
+        quarantine = self.quarantines.of_project(name)
         # What is said about an extended project also holds for its uploads, but not the cooldown.
         name = project_of(name)
         is_public, cooldown = self.is_public(name), 0.0
@@ -234,37 +275,28 @@ class Guard:
             cooldown = policy.cooldown_of(name, self._upstream() if is_public else source)
         rulings = [r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)]
         records = policy.malicious(name) if is_public else []
-        return ProjectRules(name, rulings, policy.by_hash, records, None, cooldown)
-
-    def block_rules(self, name: str) -> ProjectRules:
-        """Return the rules for a project, with upstream's quarantine."""
-        rules = self.rules(name)
-        # With a damaged catalog, stored files are still served.
-        with contextlib.suppress(DpipError):
-            record = self.catalog.page_record(name)
-            if record and record.source == self.source_of(name) and record.status == QUARANTINED:
-                project = self.catalog.project(name)
-                return replace(rules, quarantine=(project and project.status_reason) or "")
-        return rules
+        return ProjectRules(name, rulings, policy.by_hash, records, quarantine, cooldown)
 
     def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the decisions about files of a page."""
         now = time.time()
         if rules.cooldown and not all(file.upload_time for file in files):
-            rules = replace(rules, arrivals=self.catalog.arrivals(rules.name))
+            undated = (file for file in files if file.uploaded is None)
+            arrivals = first_seen(self.policy.first_seen, self.catalog, rules.name, undated)
+            rules = replace(rules, arrivals=arrivals)
         return rules.decide(files, now)
 
     def of_unknown_age(self, name: str) -> list[str]:
         """Return the names of the files on the stored page that a cooldown cannot judge."""
         if not self.rules(name).cooldown:
             return []
-        files = [f.filename for f in listed_files(self.catalog.project(name)) if f.uploaded is None]
-        arrivals = self.catalog.arrivals(name) if files else {}
-        return [filename for filename in files if filename not in arrivals]
+        files = [f for f in listed_files(self.catalog.project(name)) if f.uploaded is None]
+        arrivals = first_seen(self.policy.first_seen, self.catalog, name, files) if files else {}
+        return [file.filename for file in files if file.filename not in arrivals]
 
     def decisions(self, name: str) -> list[Notice]:
         """Return the decisions about the stored page of a project."""
-        rules = self.block_rules(name)
+        rules = self.rules(name)
         if whole := rules.block():
             return [whole]
         return self.decide(rules, listed_files(self.catalog.project(name))) if rules else []
@@ -297,14 +329,16 @@ class Guard:
             found.append(alarms.age_unknown(name))
         return found
 
-    async def check(self, key: str, filename: str) -> Notice | None:
+    async def check(self, key: str, filename: str, *, by_url: bool = False) -> Notice | None:
         """Raise PackageBlocked if a file must not be served; else return its warning, if any."""
         await self.policy.wait_for_feeds()
         if (period := self.policy.period()) != self._checked_at:
             self._checked, self._checked_at = {}, period
-        if (key, filename) not in self._checked or self.depends_on_download(key):
-            self._checked[key, filename] = self.about_file(key, filename)
-        notice = self._checked[key, filename]
+        asked = key, filename, by_url
+        if asked not in self._checked or self.depends_on_download(key):
+            quarantine_of = self.quarantines.of_file_at_url if by_url else None
+            self._checked[asked] = self.about_file(key, filename, quarantine_of)
+        notice = self._checked[asked]
         if notice is not None and notice.kind is NoticeKind.BLOCKED:
             raise PackageBlocked(notice.message, hint=notice.hint)
         return notice
@@ -313,8 +347,13 @@ class Guard:
         """Return whether a file may turn out to be blocked, because its SHA-256 is unknown."""
         return bool(self.policy.by_hash) and key.startswith(("url-", DIGEST_KEY))
 
-    def about_file(self, key: str, filename: str) -> Notice | None:
-        """Return why a file is blocked, or that it has vanished; under all names that it has."""
+    def about_file(
+        self, key: str, filename: str, quarantine_of: QuarantineOf | None = None
+    ) -> Notice | None:
+        """Return why a file is blocked, or that it has vanished; under all names that it has.
+
+        `quarantine_of` takes the place of `QuarantineScope.of_file`.
+        """
         names: dict[tuple[str, str], tuple[str | None, str]] = {}
         sha256 = key
         with contextlib.suppress(DpipError):
@@ -330,7 +369,7 @@ class Guard:
             project = project_from_filename(filename) or ""
             # Clients choose the file name, and must not learn from it which names are private.
             project = project if self.is_public(project) else ""
-            names[project, filename] = self._fate_of_unlisted(project)
+            names[project, filename] = None, ""
         with contextlib.suppress(DpipError):
             # It may have come from another index, under another name than the client uses.
             if stored := self.catalog.archive(sha256):
@@ -338,25 +377,13 @@ class Guard:
                 names.setdefault((project, stored.filename), (None, ""))
         warning = None
         for (project, listed), (reason, detail) in names.items():
-            rules = self.block_rules(project)
-            if reason == Reason.QUARANTINED and rules.quarantine is None:
-                # Malware is put in quarantine first, and deleted later.
-                rules = replace(rules, quarantine=detail)
+            quarantine = (quarantine_of or self.quarantines.of_file)(project, listed, sha256)
+            rules = replace(self.rules(project), quarantine=quarantine)
             if rules and (found := rules.block(version_of(project, listed), listed, sha256)):
                 return found
             if has_vanished(reason, detail) and self._is_from_index(project):
                 warning = alarms.vanished(project, listed)
         return warning
-
-    def _fate_of_unlisted(self, name: str) -> tuple[Reason | None, str]:
-        """Return the tombstone that any file of a project would have, had a page listed it."""
-        with contextlib.suppress(DpipError):
-            # A page in quarantine lists no files, and the index deletes it later.
-            if (reason := deletions.last_quarantine(self.catalog, name)) is not None:
-                record = self.catalog.page_record(name)
-                if record is not None and record.absent:
-                    return Reason.QUARANTINED, reason
-        return None, ""
 
     def _is_from_index(self, name: str) -> bool:
         """Return whether the stored page of a project is from upstream or its routed index.

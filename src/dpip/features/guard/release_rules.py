@@ -12,7 +12,7 @@ from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
 from dpip.node.rules import ReleaseRules
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Collection
 
     from dpip.base.handlers.responses import Handler
     from dpip.features.guard.catalogs import Guards
@@ -65,9 +65,15 @@ class GuardRules(ReleaseRules):
         """Raise PackageBlocked for a blocked file."""
         await self._guards.main.check(key, filename)
 
-    async def check_filename(self, filename: str) -> None:
+    def has_quarantine(self, name: str) -> bool:
+        """Return whether any index has put files of a project in quarantine."""
+        return bool(self._policy.quarantines.of_project(name))
+
+    async def check_filename(
+        self, filename: str, url: str = "", indexes: Collection[str] = (), sha256: str = ""
+    ) -> None:
         """Raise PackageBlocked if a file of this name is blocked."""
-        await asyncio.to_thread(self._guards.check_filename, filename)
+        await asyncio.to_thread(self._guards.check_filename, filename, url, indexes, sha256)
 
     def refusal(self, file: FileRecord) -> PackageBlocked | None:
         """Return the error for a file that is blocked, malicious or in quarantine. Blocks."""
@@ -88,9 +94,12 @@ class GuardRules(ReleaseRules):
         if notice is not None:
             self._guards.main.warnings.append((time.monotonic(), client, notice))
 
-    def guard_files(self, index_url: str, serve: FileHandler) -> FileHandler:
+    def guard_files(
+        self, index_url: str, serve: FileHandler, *, by_url: bool = False
+    ) -> FileHandler:
         """Return `serve` without the blocked files."""
-        return GuardedFiles(serve, self._guards.of(index_url), self._guards.main).answer
+        guard = self._guards.of(index_url)
+        return GuardedFiles(serve, guard, self._guards.main, by_url=by_url).answer
 
     def guard_blocks(self, blocks: Blockstore) -> Blockstore:
         """Return a block store without the blocks of blocked files."""

@@ -2,8 +2,8 @@
 
 The first of these that applies decides:
 
-1. Blocked: by the owner, a trusted node, a malicious-package record, or upstream's quarantine. The
-   file is not listed and not served.
+1. Blocked: by the owner, a trusted node, a malicious-package record, or its index's quarantine.
+   The file is not listed and not served.
 2. Allowed by the owner, for a limited time. This lifts the cooldown, never a block.
 3. In cooldown. The file is not listed, so no resolver chooses it, but it is served by its hash.
 
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
     from dpip.features.guard.osv import Advisory
     from dpip.simple.model import Project
+    from dpip.store.quarantine import Quarantine
 
 DAY = 86400.0
 MAX_REASON = 300
@@ -227,7 +228,7 @@ class Cooldown:
 class ProjectRules:
     """All that bears on the files of one project.
 
-    `hashes` are the blocks by SHA-256. `quarantine` is upstream's reason, which may be empty.
+    `hashes` are the blocks by SHA-256. `quarantine` is that of the project's index.
     `arrivals` has the time at which a file appeared here, unless it was on the first stored page.
     """
 
@@ -235,7 +236,7 @@ class ProjectRules:
     rulings: Sequence[Ruling] = ()
     hashes: Mapping[str, Ruling] = field(default_factory=dict)
     malicious: Sequence[Advisory] = ()
-    quarantine: str | None = None
+    quarantine: Quarantine | None = None
     cooldown: float = 0.0
     arrivals: Mapping[str, float] = field(default_factory=dict)
 
@@ -270,7 +271,7 @@ class ProjectRules:
 
     def block(self, version: str = "", filename: str = "", sha256: str = "") -> Notice | None:
         """Return why a file or a release is blocked; without arguments, the whole project."""
-        reason = self._reason(version, sha256)
+        reason = self._reason(version, filename, sha256)
         if reason is None:
             return None
         # The name is empty if only the hash of a file is known.
@@ -281,7 +282,7 @@ class ProjectRules:
         )
         return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
 
-    def _reason(self, version: str, sha256: str) -> str | None:
+    def _reason(self, version: str, filename: str, sha256: str) -> str | None:
         """Return the first reason for a block: a ruling, a record of malware, or a quarantine."""
         for ruling in (self.hashes.get(sha256), *self.rulings):
             if ruling and ruling.action is Action.BLOCK and ruling.subject.covers(version):
@@ -289,8 +290,8 @@ class ProjectRules:
         for advisory in self.malicious:
             if advisory.affects(self.name, version):
                 return f"by {advisory.id}: {advisory.summary or 'malicious package'}"
-        if self.quarantine is not None:
-            return f"by upstream's quarantine: {self.quarantine or 'no reason given'}"
+        if self.quarantine is not None and self.quarantine.covers(filename, sha256):
+            return f"by {self.quarantine.title}: {self.quarantine.reason or 'no reason given'}"
         return None
 
     def _cooldown(self, file: ListedFile, now: float) -> Notice | None:

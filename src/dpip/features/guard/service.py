@@ -66,7 +66,7 @@ class GuardService(Service, Explainer):
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
         """By process ID and start time of a command: since when it has locked which hashes."""
         self._downloaded: set[str] = set()
-        self.policy = GuardPolicy(settings, stored.state)
+        self.policy = GuardPolicy(settings, stored.state, stored.quarantines)
         self.guard = Guard(
             self.policy,
             stored.catalog,
@@ -197,11 +197,16 @@ class GuardService(Service, Explainer):
         return await asyncio.to_thread(self.watch.who_has, subject)
 
     async def status(self) -> dict[str, Any]:
-        """Return the cooldown in seconds, the number of blocks, and the alarms."""
+        """Return the cooldown in seconds, the numbers of blocks and quarantines, and the alarms."""
         with contextlib.suppress(DpipError):
             await self.review()
         alarms, policy = await asyncio.to_thread(self.watch.alarms), self.policy
-        return {"cooldown": policy.longest_cooldown, "blocks": len(policy.blocks), "alarms": alarms}
+        return {
+            "cooldown": policy.longest_cooldown,
+            "blocks": len(policy.blocks),
+            "quarantines": len(policy.quarantines.in_force),
+            "alarms": alarms,
+        }
 
     async def _explain(self, subject: str) -> dict[str, Any]:
         """Return the decisions and alarms about a subject, after asking its index."""
@@ -213,6 +218,7 @@ class GuardService(Service, Explainer):
                 await self._ask_source(PageRequest(name, Freshness.CONFIRMED))
         with contextlib.suppress(DpipError):
             await self.review()
+        await self._sweeper.sweep_for_quarantines()
         return await asyncio.to_thread(self.watch.explain, wanted)
 
     async def _dismiss_alarms(self, subjects: list[str]) -> list[Notice]:
@@ -229,6 +235,7 @@ class GuardService(Service, Explainer):
         """
         core, began = self._core, time.monotonic() - (time.time() - float(since))
         await core.pages.writes.wait_for_urgent(began, core.settings.timeouts.deletion_check)
+        await self._sweeper.sweep_for_quarantines()
         found = [notice for at, to, notice in self.guard.warnings if at >= began and to == client]
         alarms: list[Notice] = []
         # A full disk must not keep the warnings from the user.

@@ -58,7 +58,8 @@ class GuardedFiles:
     `guard` is that of their index. The `main` one keeps the downloads from all indexes.
     """
 
-    def __init__(self, serve: FileHandler, guard: Guard, main: Guard) -> None:
+    def __init__(self, serve: FileHandler, guard: Guard, main: Guard, *, by_url: bool) -> None:
+        self._check = partial(guard.check, by_url=by_url)
         self._serve = serve
         self._main = main
         self._guard = guard
@@ -69,12 +70,12 @@ class GuardedFiles:
         version = guard.policy.version
         self._main.activity.files += 1
         # A block raises. A file in cooldown is served, because a lock file may pin it.
-        warning = await guard.check(key, filename) or await guard.cooldown_of(filename)
+        warning = await self._check(key, filename) or await guard.cooldown_of(filename)
 
         async def check_new_rules() -> None:
             # A block also ends the downloads that have begun.
             if guard.policy.version != version:
-                await guard.check(key, filename)
+                await self._check(key, filename)
 
         # If some hash is blocked and the index gives none, only the download can tell.
         serve = self._serve_unhashed if guard.depends_on_download(key) else self._serve
@@ -93,7 +94,7 @@ class GuardedFiles:
 
     async def _serve_unhashed(self, request: Request, file: RequestedFile) -> Response:
         """Serve a file, but check it before its last bytes, when its hash is known."""
-        check = partial(self._guard.check, file.key, file.archive_name)
+        check = partial(self._check, file.key, file.archive_name)
         try:
             # `needs_hash` keeps a client from collecting the file in ranges straight from its host.
             response = await self._serve(request, replace(file, needs_hash=True))
@@ -220,13 +221,15 @@ class BlockedContent:
         catalog, policy = self._guard.catalog, self._guard.policy
         # A mirror has too many projects to look them all up for each scan. That is done only for
         # new feeds, and otherwise for the projects that have changed.
-        if self._feeds != policy.malware_version:
-            self._feeds, self._change, self._malicious = policy.malware_version, 0, set()
         with_malware = policy.with_malware()
+        if self._feeds != policy.malware_version:
+            self._feeds, self._change = policy.malware_version, 0
+            # After the loss of a catalog, there are archives whose page has not come again.
+            self._malicious = catalog.with_downloads(with_malware)
         while with_malware and (changed := catalog.changed_since(self._change, 5000)):
             self._malicious |= with_malware.intersection(name for _, name in changed)
             self._change = changed[-1][0]
-        quarantined = catalog.quarantined()
+        quarantined = {each.project for each in policy.quarantines.in_force}
         for name in {*policy.by_name, *self._malicious, *quarantined}:
             rules = self._guard.rules(name)
             # The store is shared, so files of this name from other indexes have blocks in it too.

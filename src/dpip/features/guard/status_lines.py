@@ -26,6 +26,8 @@ def guard_lines(facts: dict[str, Any]) -> list[str]:
         lines.append("    hint: once you have dealt with one, run `dpip rules dismiss NAME`")
     if blocks := facts.get("blocks"):
         lines.append(f"blocks: {blocks:,} (see `dpip rules`)")
+    if quarantines := facts.get("quarantines"):
+        lines.append(f"quarantines: {quarantines:,} (see `dpip rules`)")
     if cooldown := facts.get("cooldown"):
         lines.append(f"cooldown: {format_days(cooldown)}")
     return lines

@@ -53,6 +53,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
     routes: dict[str, str]
     malware_feeds: int
     team_malware: int
+    quarantines: int = 0
 
     @classmethod
     def of(cls, policy: GuardPolicy, routes: Mapping[str, str]) -> RuleSummary:
@@ -69,6 +70,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
             routes=shown_routes(routes),
             malware_feeds=policy.feed_count,
             team_malware=len(team.malicious),
+            quarantines=len(policy.quarantines.in_force),
         )
 
     def routes_by_source(self, *, with_urls: bool) -> dict[str, list[str]]:
@@ -85,6 +87,8 @@ class RuleSummary(msgspec.Struct, frozen=True):
         parts = [f"refused by {counted(self.malware_feeds, 'feed')}"] if self.malware_feeds else []
         if self.team_malware:
             parts.append(f"{counted(self.team_malware, 'project')} known to the team's node")
+        if self.quarantines:
+            parts.append(f"{counted(self.quarantines, 'project')} in quarantine")
         return "; ".join(parts)
 
     def lines(self) -> list[str]:

@@ -4,6 +4,7 @@ import msgspec
 
 from dpip.features.guard.osv import Advisory
 from dpip.features.guard.rules import Ruling
+from dpip.store.quarantine import Quarantine
 
 
 class SignedReceipt(msgspec.Struct, frozen=True):
@@ -17,7 +18,8 @@ class TeamRules(msgspec.Struct, frozen=True):
     """`routes` has the sources TEAM and DEFAULT_SOURCE only: the URLs of indexes may be secret.
 
     `cooldown` is in seconds. `malicious` has the OSV records about malware, by project.
-    `public_hosts` is the setting of that name, which `State.team_hosts` reads.
+    `public_hosts` is the setting of that name, which `State.team_hosts` reads. `quarantines` are
+    those of the node's upstream; a member adds them to its own.
     """
 
     name: str = ""
@@ -28,6 +30,7 @@ class TeamRules(msgspec.Struct, frozen=True):
     malicious: dict[str, list[Advisory]] = {}
     public_hosts: tuple[str, ...] = ()
     receipt: SignedReceipt | None = None
+    quarantines: list[Quarantine] = []
 
 
 encode_rules = msgspec.json.Encoder(order="deterministic").encode

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from typing import TYPE_CHECKING
@@ -33,6 +34,14 @@ class UvSweeper:
         self._sweeping = asyncio.Lock()
         self._swept: object = None
         """The rules, the caches and the period of time of the last sweep."""
+        self._quarantines = guards.main.policy.quarantines.version
+
+    async def sweep_for_quarantines(self) -> None:
+        """Sweep if a quarantine has changed since the last call, as plain uv may run next."""
+        version = self._guards.main.policy.quarantines.version
+        if version != self._quarantines:
+            await self.sweep_if_due()
+            self._quarantines = version
 
     async def sweep_if_due(self) -> None:
         """Remove what the rules forbid, if they or the known caches have changed."""
@@ -43,9 +52,13 @@ class UvSweeper:
                 return
             caches = known_caches(self._core.settings.home)
             # Not `policy.version`, which also grows with each command that has a lock file.
-            rules = (policy.blocks, policy.malware_version, routes)
+            rules = (policy.blocks, policy.quarantines.version, policy.malware_version, routes)
             state = (rules, [each.folder for each in caches], time.monotonic() // REPEAT)
             if state != self._swept:
+                if caches and policy.quarantines.in_force:
+                    # The judge has to know which hosts are upstream's.
+                    with contextlib.suppress(DpipError):
+                        await self._core.defaults.load()
                 for cache in caches:
                     await asyncio.to_thread(_sweep, cache, RulesJudge(self._guards, self._core))
                 self._swept = state

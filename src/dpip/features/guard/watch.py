@@ -17,11 +17,10 @@ import msgspec
 from dpip.base.errors import UsageError
 from dpip.features.guard.alarms import age_unknown, malware_served
 from dpip.features.guard.environments import installations
+from dpip.features.guard.quarantines import describe_quarantine
 from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, version_of
 from dpip.features.guard.store import GuardHistory
 from dpip.simple.routing import project_of, uploads_of
-from dpip.store.catalog.deletions import quarantined_elsewhere
-from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -30,6 +29,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.policy import ClientActivity, Guard
     from dpip.features.guard.rules import Notice
     from dpip.settings import Settings
+    from dpip.store.quarantine import Quarantine
 
 log = logging.getLogger(__name__)
 ALARM_AGE = 30 * DAY
@@ -66,8 +66,7 @@ class Watch:
         self._change = guard.catalog.last_change()
         self._reviewed: set[str] = set()
         self._feeds: object = None
-        self._quarantined: set[str] = set()
-        """Projects in quarantine on extra indexes, whose changes the catalog does not list."""
+        self._quarantines: list[Quarantine] = []
         self._arriving: dict[str, float] = {}
         """When other downloads than upstream's began, by key. The catalog has them at their end."""
         self.history = GuardHistory(settings.home)
@@ -94,9 +93,10 @@ class Watch:
         if (feeds := self._guard.policy.malware_version) != self._feeds:
             due |= self._with_malware()
             self._feeds = feeds
-        if (quarantined := quarantined_elsewhere(catalog)) != self._quarantined:
-            due |= self.history.requested_among(quarantined ^ self._quarantined)
-            self._quarantined = quarantined
+        if (quarantines := self._guard.policy.quarantines.in_force) != self._quarantines:
+            changes = set(quarantines).symmetric_difference(self._quarantines)
+            due |= self.history.requested_among(each.project for each in changes)
+            self._quarantines = quarantines
         for name in due:
             found = [*self._malware_served(name), *self._guard.alarms(name)]
             for alarm in self.history.set_alarms(name, found, time.time()):
@@ -181,11 +181,19 @@ class Watch:
         report, *others = (self._explain(guard, subject) for guard in self._guards.all())
         for other, part in product(others, ("files", "alarms")):
             report[part] += [row for row in other[part] if row not in report[part]]
-        return report
+        # A file may be known both from a page and without one.
+        decided = {row["sha256"] for row in report["files"] if row["decision"] != "unlisted"}
+        report["files"] = [
+            row
+            for row in report["files"]
+            if row["decision"] != "unlisted" or row["sha256"] not in decided
+        ]
+        quarantines = self._guard.policy.quarantines.of_project(subject.name)
+        return report | {"quarantines": list(map(describe_quarantine, quarantines))}
 
     def _explain(self, guard: Guard, subject: Subject) -> dict[str, Any]:
         name, known = _files(guard, subject)
-        rules, listed = guard.block_rules(name), listed_files(guard.catalog.project(name))
+        rules, listed = guard.rules(name), listed_files(guard.catalog.project(name))
         decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
         uploads = listed_files(guard.catalog.project(uploads_of(name)))
         on_page = {file.key for file in (*listed, *uploads)}
@@ -232,20 +240,26 @@ class Watch:
     def _malicious_copies(self, guard: Guard, name: str) -> Iterator[tuple[Holding, Notice]]:
         """Yield the copies outside the store that a feed or the guard's index calls malware."""
         # Whoever blocks a release by hand knows of it.
-        rules = replace(guard.block_rules(name), rulings=(), hashes={})
-        # A tombstone outlasts the page that was in quarantine.
-        quarantines = {
-            version_of(name, each.filename): each.detail
-            for each in guard.catalog.tombstones(name)
-            if each.reason is Reason.QUARANTINED
-        }
-        if not (rules.names_project or quarantines):
+        rules = replace(guard.rules(name), rulings=(), hashes={})
+        if not rules.names_project:
             return
+        files = rules.quarantine.files if rules.quarantine else ()
+        if rules.quarantine and guard is not self._guard:
+            # An extra index can list any file, so only those count that have come from it alone.
+            files = tuple(
+                file
+                for file in files
+                if self._guard.quarantines.of_file(name, file.filename, file.sha256)
+            )
+            only_these = msgspec.structs.replace(rules.quarantine, files=files, ended_at=0.0)
+            rules = replace(rules, quarantine=only_these)
+        filenames = {version_of(name, file.filename): file.filename for file in files}
         for copy in self._copies(guard, Subject(name)):
             version = copy.release.partition("==")[2]
-            of_file = replace(rules, quarantine=quarantines.get(version))
-            if copy.kind != "stored" and (block := rules.block(version) or of_file.block(version)):
-                yield copy, block
+            if copy.kind != "stored" and (
+                block := rules.block(version, filenames.get(version, ""))
+            ):
+                yield copy, msgspec.structs.replace(block, filename="")
 
 
 def _files(guard: Guard, subject: Subject) -> tuple[str, list[tuple[str, str, str]]]:

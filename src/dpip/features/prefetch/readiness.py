@@ -2,7 +2,7 @@
 
 A project is ready if dpip has read everything that decides its install, and all files are stored;
 or if its own tool has installed it without the network (`trial_install.py`). Such a trial is kept
-in the catalog. It counts while the files of the project are the same, and its archives are stored.
+in `state.db`. It counts while the files of the project are the same, and its archives are stored.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from dpip.features.prefetch.trial_install import Trial
 from dpip.home import Home
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
+from dpip.store.kept_pages import KeptPages
 from dpip.store.prefetched import keep_prefetched, stored_hashes
 
 if TYPE_CHECKING:
@@ -67,7 +68,8 @@ def check(tasks: Sequence[InstallTask], settings: Settings) -> list[OfflineAnswe
     if not Home(settings.home).has_state():
         return [OfflineAnswer(["nothing is stored yet"]) for _ in tasks]
     with Databases(settings.home) as databases:
-        trials = [_trial(task, databases.catalog.get_mark(_key(task))) for task in tasks]
+        results = dict(databases.state.read("SELECT install, result FROM prefetch_trials"))
+    trials = [_trial(task, results.get(_key(task))) for task in tasks]
     with offline_packages(tasks, settings) as stored:
         plans = map(Planner(stored).plan, tasks)
         return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
@@ -101,9 +103,16 @@ def remember(task: InstallTask, trial: Trial, home: Path) -> None:
     """Keep the result of a trial for `check`."""
     value = msgspec.json.encode((task.needs.digest, trial)).decode()
     with Databases(home) as databases:
-        databases.catalog.set_mark(_key(task), value).result()
+        databases.state.write(
+            "INSERT INTO prefetch_trials (install, result) VALUES (?,?)"
+            " ON CONFLICT (install) DO UPDATE SET result=excluded.result",
+            _key(task),
+            value,
+        )
         install, replace = f"{_key(task)} build", not trial.failure
-        keep_prefetched(databases.catalog, install, task.project.path, trial.files, replace=replace)
+        keep_prefetched(databases.state, install, task.project.path, trial.files, replace=replace)
+        with opened(home) as archives:
+            KeptPages(databases.state, databases.catalog).save(archives.pinned_names(), trial.files)
 
 
 def keep(
@@ -113,13 +122,13 @@ def keep(
     with Databases(home) as databases:
         for task, plan in zip(tasks, plans, strict=True):
             names, replace = [file.filename for file in plan.files], is_final and not plan.problems
-            keep_prefetched(
-                databases.catalog, _key(task), task.project.path, names, replace=replace
-            )
-        # A round of the limit that has begun does not know these marks, but spares what was used.
+            keep_prefetched(databases.state, _key(task), task.project.path, names, replace=replace)
+        # A round of the limit that has begun does not know these files, but spares what was used.
         needed = {file.filename for plan in plans for file in plan.files}
         with opened(home) as archives:
             archives.touch(stored_hashes(databases.catalog, needed))
+            if is_final:
+                KeptPages(databases.state, databases.catalog).save(archives.pinned_names(), needed)
 
 
 def _key(task: InstallTask) -> str:
@@ -129,8 +138,8 @@ def _key(task: InstallTask) -> str:
     return f"trial-{hashlib.sha256(text.encode()).hexdigest()}"
 
 
-def _trial(task: InstallTask, mark: str | None) -> Trial | None:
-    if mark is None or not task.is_this_platform:
+def _trial(task: InstallTask, result: str | None) -> Trial | None:
+    if result is None or not task.is_this_platform:
         return None
-    digest, trial = msgspec.json.decode(mark, type=tuple[str, Trial])
+    digest, trial = msgspec.json.decode(result, type=tuple[str, Trial])
     return trial if digest == task.needs.digest else None

@@ -102,6 +102,14 @@ class Archives:
         """Return the archive whose published file is `root`, or None."""
         return self._one("root", root.raw)
 
+    def pinned_names(self) -> set[str]:
+        """Return the file names of the archives that have a pin besides the automatic one."""
+        # The condition matches that of the partial index, so that SQLite uses it.
+        query = (
+            "SELECT filename FROM pins CROSS JOIN archives ON root = cid WHERE name <> 'archive'"
+        )
+        return {filename for (filename,) in self.store.index.read(query)}
+
     def newest(self) -> int:
         """Return a number that increases with each added archive."""
         return int(self.store.index.read_one("SELECT ifnull(max(id), 0) FROM archives")[0])

@@ -104,6 +104,12 @@ class RelayedFiles:
 
     async def answer(self, request: ToolRequest, name: str) -> Response:
         """Return a file of a project. Raises NotForPackages to leave it to the host."""
+        if self._rules.has_quarantine(name):
+            # An install from a lock file requests no page, and only a page ends a quarantine.
+            for address in await self._pages_listing(request, name):
+                with contextlib.suppress(DpipError):
+                    await self._relayed_pages.look_up(request, address)
+            await self._pages.writes.finish(name)
         sha256 = self._hash_of_command(request, name)
         if sha256 and await self._is_refuted(request, sha256):
             # The tool gets the true file, and reports the difference as it would without dpip.
@@ -137,7 +143,7 @@ class RelayedFiles:
         if not is_valid_filename(request.filename):
             raise NotForPackages("the URL has no name under which its file can be stored")
         await self._rules.wait_until_loaded()
-        await self._rules.check_filename(request.filename)
+        await self._check_name(request)
         if sha256 := self._hash_of_command(request, name):
             if request.wants_stored and not self._catalog.is_stored(sha256):
                 raise NotForPackages(f"{request.filename} is not stored")
@@ -166,7 +172,7 @@ class RelayedFiles:
     ) -> Response:
         """Return a file to a caller that cannot be sent on to the host; see `public_indexes.py`."""
         await self._rules.wait_until_loaded()
-        await self._rules.check_filename(request.archive_name)
+        await self._check_name(request)
         try:
             return await self._serve_file(request, file, download=download)
         except _HostFailed as failure:
@@ -427,15 +433,16 @@ class RelayedFiles:
 
     # 3. Sending it, under the rules
 
+    async def _check_name(self, request: ToolRequest, sha256: str = "") -> None:
+        url, indexes = request.url.removesuffix(METADATA_SUFFIX), request.context.indexes
+        await self._rules.check_filename(request.archive_name, url, indexes, sha256)
+
     async def _serve_by_hash(
         self, request: ToolRequest, name: str, sha256: str, deleted: FileRecord | None = None
     ) -> Response:
         """Return the file with a hash. Its URL is asked only if nobody else has it."""
         # A file that upstream has deleted is still upstream's, so peers are asked for it.
         file = deleted or self._record(request, name, sha256)
-        if self._catalog.indexes(name):
-            # The stored page of another index may have put the file in quarantine.
-            await self._rules.check_filename(request.archive_name)
         # What upstream says about a file, such as that it is deleted, is with the node's own index.
         is_upstreams = bool(self._defaults.roots_with_files_at(request.location))
         # `dpip resolve` and its kind go on with the store, and the response for a direct URL says
@@ -501,6 +508,8 @@ class RelayedFiles:
         judged_as_own: bool = False,
         waiter: Waiter = Waiter.CLIENT,
     ) -> Response:
+        if self._rules.has_quarantine(file.project):
+            await self._check_name(request, file.sha256 or "")
         url, catalog = file.index_url, self._catalog.for_index(file.index_url)
         if url not in self._files:
             self._files[url] = self._files[OWN_INDEX].for_index(catalog)
@@ -524,7 +533,9 @@ class RelayedFiles:
             stored_metadata=catalog.metadata,
             renews_links=False,
         )
-        guarded = self._rules.guard_files(OWN_INDEX if judged_as_own else url, server.answer)
+        guarded = self._rules.guard_files(
+            OWN_INDEX if judged_as_own else url, server.answer, by_url=True
+        )
         serve = counting_hits(guarded, self._core.traffic)
         http = request.http
         try:

@@ -109,7 +109,9 @@ class PublicIndexFiles:
         resources(http).enter_context(self._pages.writes.answering())
         files = self._files.for_file(record_at(url, name, filename, key), core.index.files_of(name))
         server = FileServer(get_page=self._pages.get, files=files, renews_links=False)
-        serve = counting_hits(core.rules.guard_files(OWN_INDEX, server.answer), core.traffic)
+        serve = counting_hits(
+            core.rules.guard_files(OWN_INDEX, server.answer, by_url=True), core.traffic
+        )
         try:
             response = await serve(http, file)
         except (FileNotFound, UpstreamUnavailable):

@@ -90,11 +90,11 @@ class LinkPages:
         blocked. A block of just another one is noticed when that is requested.
         """
         allowed, blocked = set[object](), set[str]()
-        for name in (file.filename for file in project.files):
+        for name, url in ((file.filename, file.url) for file in project.files):
             release = release_of(name) or name
             if release not in allowed:
                 try:
-                    await self._rules.check_filename(name)
+                    await self._rules.check_filename(name, url)
                     allowed.add(release)
                 except DpipError:
                     blocked.add(name)

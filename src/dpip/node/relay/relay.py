@@ -85,6 +85,7 @@ class Relay:
             return uncached_json(await self._core.defaults.describe(self._own_pages.upstream))
         if context is None or not has_token(self._core.owner, http):
             return await self.answer_without_proxy(self._own, http, location)
+        request = None
         try:
             # The node may have been restarted while a tool runs.
             await self._core.defaults.load()
@@ -101,7 +102,8 @@ class Relay:
         except (NotForPackages, msgspec.DecodeError) as error:
             await self._core.rules.wait_until_loaded()
             filename = location.rstrip("/").rpartition("/")[2]
-            await self._core.rules.check_filename(filename)
+            url, indexes = (request.url, request.context.indexes) if request else ("", ())
+            await self._core.rules.check_filename(filename, url, indexes)
             raise NotForPackages(str(error)) from None
 
     async def answer_without_proxy(self, own: HostPaths, http: Request, location: str) -> Response:

@@ -68,6 +68,7 @@ if TYPE_CHECKING:
     from dpip.simple.codecs import RenderedPage
     from dpip.simple.page import PageContent, PageResponse
     from dpip.store.catalog.writer import Write
+    from dpip.store.quarantine import QuarantineStore
 
 
 _ARCHIVE = ", ".join(ArchiveRecord._fields)
@@ -78,9 +79,11 @@ class Catalog:
 
     Pages and files are those of the node's own index; `for_index` gives those of another one.
     `set_aside` is the new path of a damaged database that was replaced on opening, else None.
+    Whoever stores a page tells the home's `quarantines` of it: see `cache/pages/storing.py`.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, quarantines: QuarantineStore | None = None) -> None:
+        self.quarantines = quarantines
         self.path = path
         self._writing, self.set_aside = schema.open_catalog(path)
         self._readers = ReadPool(path)
@@ -287,17 +290,7 @@ class Catalog:
 
     def expire_all_pages(self) -> Future[None]:
         """Expire the pages of all indexes and drop their validators: they are sent again."""
-
-        def write(connection: sqlite3.Connection) -> None:
-            connection.execute(
-                "INSERT OR IGNORE INTO projects (index_url, name, absent, confirmed_at)"
-                " SELECT index_url, name, 0, 0 FROM pages"
-            )
-            connection.execute(
-                f"{_EXPIRE}, absent=(index_url, name) NOT IN (SELECT index_url, name FROM pages)"
-            )
-
-        return self._writer.submit(write)
+        return self._execute(_EXPIRE, ())
 
     def expire_page_of(self, file: FileRecord) -> Future[None]:
         """Expire the page that lists a file, because its entry for the file is wrong."""
@@ -339,6 +332,15 @@ class Catalog:
         for key, project in self.read(query, json.dumps(list(keys))):
             found.setdefault(key, set()).add(project)
         return found
+
+    def with_downloads(self, projects: Iterable[str]) -> set[str]:
+        """Return those of the projects that have the row of a file, here or without a page."""
+        query = (
+            "SELECT DISTINCT project FROM files WHERE index_url IN (SELECT value FROM json_each(?))"
+            " AND project IN (SELECT value FROM json_each(?))"
+        )
+        rows = self.read(query, json.dumps([self.index_url, *BY_URL]), json.dumps(list(projects)))
+        return {name for (name,) in rows}
 
     def files_with_prefix(self, prefix: str) -> list[FileRecord]:
         """Return the listed files whose key starts with a long prefix."""
@@ -430,13 +432,6 @@ class Catalog:
         query = f"SELECT key, reason, detail FROM tombstones {OF_PROJECT} AND filename=?"
         row = self._one(query, file.index_url, file.project, file.filename)
         return (Reason(row[1]), row[2]) if row and is_for(file, *row) else (None, "")
-
-    def quarantined(self) -> set[str]:
-        """Return the projects that have files in quarantine."""
-        query = (
-            "SELECT DISTINCT project FROM tombstones WHERE reason='quarantined' AND +index_url=?"
-        )
-        return {name for (name,) in self.read(query, self.index_url)}
 
     def removed_hashes(self, reasons: Iterable[Reason], before: float) -> set[str]:
         """Return the hashes of files removed for these reasons that no page of any index lists.
@@ -652,7 +647,16 @@ class Catalog:
         """Set a mark."""
         return self._execute("REPLACE INTO marks VALUES (?,?)", (key, value))
 
+    def delete_mark(self, key: str) -> Future[None]:
+        """Delete a mark."""
+        return self._execute("DELETE FROM marks WHERE key=?", (key,))
+
     # Queries, also on the tables of other modules
+
+    @property
+    def commits(self) -> int:
+        """A number that grows whenever this process has written something."""
+        return self._writer.commits
 
     def write(self, work: Write) -> Future[None]:
         """Queue a write; see `Writer.submit`."""

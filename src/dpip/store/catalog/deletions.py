@@ -15,7 +15,7 @@ from dpip.store.catalog.tombstones import (
     Tombstone,
     entry_mark,
     is_for,
-    quarantine_mark,
+    vouched_mark,
 )
 
 if TYPE_CHECKING:
@@ -75,39 +75,26 @@ def tombstones_with_hash(catalog: Catalog, sha256: str) -> list[Tombstone]:
     return [tombstone for tombstone, _ in _with_files(catalog, where, sha256)]
 
 
-def last_quarantine(catalog: Catalog, project: str) -> str | None:
-    """Return the reason of a project's last quarantine, which may be empty; None if it had none."""
-    return catalog.get_mark(quarantine_mark(catalog.index_url, project))
-
-
-def quarantined_elsewhere(catalog: Catalog) -> set[str]:
-    """Return the projects that have files in quarantine on another index than the node's own."""
-    query = "SELECT DISTINCT project FROM tombstones WHERE reason='quarantined' AND +index_url!=''"
-    return {name for (name,) in catalog.read(query)}
-
-
 def vouch_for(catalog: Catalog, sha256: str) -> None:
     """Note that the owner believes a lock file which says that an index has had a file.
 
     Nothing happens if none has said so yet: the owner may merely have wanted to keep the file.
     """
     if any(each.detail == NEVER_LISTED for each in tombstones_with_hash(catalog, sha256)):
-        catalog.set_mark(f"vouched {sha256}", "").result()
+        catalog.set_mark(vouched_mark(sha256), "").result()
 
 
 def is_vouched_for(catalog: Catalog, sha256: str) -> bool:
     """Return whether `vouch_for` has noted a file."""
-    return catalog.get_mark(f"vouched {sha256}") is not None
+    return catalog.get_mark(vouched_mark(sha256)) is not None
 
 
 def put_never_listed(catalog: Catalog, record: FileRecord, now: float) -> Future[None]:
     """Record a file that was gone before its page was first stored. An earlier tombstone stays."""
-    quarantine = last_quarantine(catalog, record.project)
-    why = (Reason.DELETED, NEVER_LISTED) if quarantine is None else (Reason.QUARANTINED, quarantine)
     page = record.index_url, record.project
 
     def write(connection: sqlite3.Connection) -> None:
-        row = (*page, record.filename, record.key, *why, now)
+        row = (*page, record.filename, record.key, Reason.DELETED, NEVER_LISTED, now)
         added = connection.execute("INSERT OR IGNORE INTO tombstones VALUES (?,?,?,?,?,?,?)", row)
         query = f"SELECT detail FROM tombstones {page_rows.OF_PROJECT} AND filename=?"
         (detail,) = connection.execute(query, (*page, record.filename)).fetchone()

@@ -27,6 +27,8 @@ PUBLIC_URLS = "urls:public"
 """In place of a URL: an index without pages, for files at public URLs. Nodes share these."""
 OWNER_URLS = "urls:owner"
 """The same for all other files that are known by their URL. They are for the owner alone."""
+FOUND_ON_DISK = "urls:unknown"
+"""The same for the archives that a new catalog has found. Rules find them by their project."""
 UNVERIFIED = "#unverified"
 """Added to the URL of an index whose certificate is not checked: anybody may have answered."""
 UNREADABLE = ""
@@ -35,7 +37,7 @@ PREFIX_LENGTH = 15
 """Hexadecimal digits of a key that fit in an integer of SQLite."""
 
 
-BY_URL = (PUBLIC_URLS, OWNER_URLS, OWNER_URLS + UNVERIFIED)
+BY_URL = (PUBLIC_URLS, OWNER_URLS, OWNER_URLS + UNVERIFIED, FOUND_ON_DISK)
 """The indexes without pages."""
 
 

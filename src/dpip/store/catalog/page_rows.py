@@ -33,6 +33,10 @@ RECORD_COLUMNS = ", ".join(PageRecord._fields)
 FILE_COLUMNS = ", ".join(FileRecord._fields)
 OF_PAGE = "WHERE index_url=? AND name=?"
 OF_PROJECT = "WHERE index_url=? AND project=?"
+_PUT_RECORD = (
+    f"REPLACE INTO projects (index_url, {RECORD_COLUMNS})"
+    f" VALUES (?{',?' * len(PageRecord._fields)})"
+)
 _PUT_PAGE = """
 INSERT INTO pages (index_url, name, revision, value) VALUES (?,?,?,?)
 ON CONFLICT (name, index_url) DO UPDATE SET revision=excluded.revision, value=excluded.value
@@ -101,8 +105,7 @@ def write_page(
     changed = (to_record(name, file, index_url) for file in (*gone, *current))
     # In this order, a file that is gone gets the sender of the page that has listed it.
     connection.executemany(PUT_FILE, changed)
-    query = f"REPLACE INTO projects (index_url, {RECORD_COLUMNS}) VALUES (?{',?' * len(record)})"
-    connection.execute(query, (index_url, *record))
+    connection.execute(_PUT_RECORD, (index_url, *record))
     still_listed = [(record.sender, *page, *row[:2]) for row in rows if row[:2] in after]
     connection.executemany(_SET_SENDER, still_listed)
     if old_sender:
@@ -139,6 +142,21 @@ def write_page(
     return new
 
 
+def restore_page(
+    connection: sqlite3.Connection, index_url: str, record: PageRecord, value: bytes
+) -> None:
+    """Add a page of an earlier catalog. That is no change, so it has no tombstones and no news."""
+    page = index_url, record.name
+    if project := project_in(value, record.name):
+        rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]
+        files = _by_key_and_name(with_known_facts(project, rows))
+        ((number,),) = connection.execute(_PUT_PAGE, (*page, new_revision(), value)).fetchall()
+        sizes = [(key_prefix(key), file.size or 0) for (key, _), file in files.items()]
+        connection.execute(_LIST, (number, json.dumps(sizes)))
+    if project or record.absent:
+        connection.execute(_PUT_RECORD, (index_url, *record))
+
+
 def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> None:
     """Delete a page with all that derives from it."""
     page = index_url, name
@@ -152,7 +170,6 @@ def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> No
     connection.execute(f"DELETE FROM projects {OF_PAGE}", page)
     connection.execute(f"DELETE FROM tombstones {OF_PROJECT}", page)
     connection.execute(f"DELETE FROM arrivals {OF_PROJECT}", page)
-    connection.execute("DELETE FROM marks WHERE key=?", (tombstones.quarantine_mark(*page),))
 
 
 def write_download(

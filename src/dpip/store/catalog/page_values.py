@@ -54,6 +54,11 @@ def project_in(value: bytes, name: str) -> Project | None:
     return project and offered(project)
 
 
+def response_in(value: bytes) -> PageResponse | None:
+    """Return the response in a value; None if it has none, or is damaged."""
+    return _decode(value)[0]
+
+
 def offered(project: Project) -> Project:
     """Return a page without its files if the project is in quarantine (PEP 792)."""
     return replace(project, files=()) if project.status == QUARANTINED else project
@@ -87,7 +92,7 @@ class StoredContent:
     @cached_property
     def response(self) -> PageResponse | None:
         """The response in the value; None if it has none, or is damaged."""
-        return _decode(self._value)[0]
+        return response_in(self._value)
 
     @cached_property
     def project(self) -> Project:

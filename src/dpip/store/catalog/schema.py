@@ -1,26 +1,28 @@
 """Tables of the catalog.
 
-All data can be restored: pages from upstream, archives from their directory. See
-`store/rebuild.py`.
+All data can be restored: pages from upstream or `store/kept_pages.py`, and archives from their
+directory (`store/rebuild.py`). Nothing may be kept only here if its loss would allow anything.
 """
 
 from __future__ import annotations
 
 import secrets
+import sqlite3
 from typing import TYPE_CHECKING
 
 from dpip.base.system.databases import DatabaseFormat, Migration
 from dpip.home import CATALOG_FORMAT
-from dpip.store.sqlite import open_database
+from dpip.store.sqlite import from_sqlite, open_database
 
 if TYPE_CHECKING:
-    import sqlite3
     from pathlib import Path
 
 TABLES = (
     "projects", "pages", "listings", "files", "archives", "metadata", "changes",
     "tombstones", "followed", "marks", "provenance", "arrivals",
 )  # fmt: skip
+IS_NEW = "archives not recorded"
+"""A mark that a new catalog has until a node has recorded the archives that are on disk."""
 
 _DDL = """
 CREATE TABLE IF NOT EXISTS projects (
@@ -111,6 +113,15 @@ ALTER TABLE files ADD COLUMN sender TEXT NOT NULL DEFAULT '';
 UPDATE projects SET etag=NULL, last_modified=NULL;
 {_BY_SENDER}
 """
+# Each table of a damaged catalog is rescued as far as it is readable. Only its record says whether
+# a page is public, so neither counts without the other. All pages are sent again.
+_AFTER_RESCUE = """
+DELETE FROM pages WHERE (index_url, name) NOT IN (SELECT index_url, name FROM projects);
+DELETE FROM projects
+  WHERE NOT absent AND (index_url, name) NOT IN (SELECT index_url, name FROM pages);
+DELETE FROM listings WHERE page NOT IN (SELECT id FROM pages);
+UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL;
+"""
 
 
 def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
@@ -120,12 +131,21 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     connection.execute("PRAGMA temp_store=MEMORY")
     # Otherwise REPLACE would not fire the triggers for deletions.
     connection.execute("PRAGMA recursive_triggers=ON")
+    if aside is not None:
+        try:
+            connection.executescript(_AFTER_RESCUE)
+        except sqlite3.Error as error:
+            connection.close()
+            raise from_sqlite(error, path) from None
     return connection, aside
 
 
 def _schema() -> str:
     """Return the SQL that creates a catalog, with a random number that tells it from others."""
-    return f"{_DDL} {_BY_SENDER} {_TOTALS} PRAGMA application_id={secrets.randbelow(2**31)};"
+    return (
+        f"{_DDL} {_BY_SENDER} {_TOTALS} INSERT INTO marks VALUES ('{IS_NEW}', '');"
+        f" PRAGMA application_id={secrets.randbelow(2**31)};"
+    )
 
 
 FORMAT = DatabaseFormat(

@@ -35,6 +35,8 @@ def forget_senders(catalog: Catalog, is_trusted: Callable[[str], bool]) -> Futur
 
     Stored archives stay. They are known by their hash, which the index's own page has too. Only
     the node's own index takes pages from others, so `catalog` is that one.
+
+    A quarantine stays in `state.db`. If it is forged, the index's next page of the project ends it.
     """
 
     def counts(sender: str) -> bool:
@@ -69,12 +71,6 @@ def _senders(connection: sqlite3.Connection, table: str) -> Iterator[str]:
 def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> None:
     # SQLite uses the partial index only if a query repeats its condition, `sender!=''`.
     of_sender = "WHERE sender!='' AND sender=?"
-    # A quarantine of a stored archive is kept. If it is true, a lock file would otherwise install
-    # the malware from the store. If it is forged, the index's next page of the project lifts it.
-    quarantined = connection.execute(
-        "SELECT * FROM tombstones"
-        " WHERE reason='quarantined' AND key IN (SELECT sha256 FROM archives)"
-    ).fetchall()
     pages = connection.execute(f"SELECT name FROM projects {of_sender}", (sender,)).fetchall()
     for (name,) in pages:
         catalog.delete_page(connection, name)
@@ -89,10 +85,4 @@ def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> No
     connection.execute(
         f"DELETE FROM provenance WHERE key IN (SELECT key FROM ({files}))", (sender,)
     )
-    connection.executemany("INSERT OR IGNORE INTO tombstones VALUES (?,?,?,?,?,?,?)", quarantined)
-    # A tombstone is found through the row of its file.
-    connection.execute(
-        f"DELETE FROM files {of_sender} AND (index_url, project, filename, key) NOT IN"
-        " (SELECT index_url, project, filename, key FROM tombstones WHERE reason='quarantined')",
-        (sender,),
-    )
+    connection.execute(f"DELETE FROM files {of_sender}", (sender,))

@@ -131,7 +131,7 @@ def keep_entries(connection: sqlite3.Connection, index_url: str, files: Iterable
 
 
 def note_quarantine(connection: sqlite3.Connection, page: tuple[str, str], reason: str) -> None:
-    """Extend the quarantine of a project to its deleted files, and remember it beyond its page.
+    """Extend the quarantine of a project to its deleted files.
 
     An attacker may delete a release before it is noticed, and the index the project afterwards.
     """
@@ -140,7 +140,6 @@ def note_quarantine(connection: sqlite3.Connection, page: tuple[str, str], reaso
         " AND reason='deleted' AND detail!=?",
         (reason, *page, FORMER_SOURCE),
     )
-    connection.execute("REPLACE INTO marks VALUES (?,?)", (quarantine_mark(*page), reason))
 
 
 def entry_mark(index_url: str, sha256: str) -> str:
@@ -148,9 +147,9 @@ def entry_mark(index_url: str, sha256: str) -> str:
     return f"deleted {sha256} {index_url}"
 
 
-def quarantine_mark(index_url: str, project: str) -> str:
-    """Return the key of the mark that `note_quarantine` writes for a project."""
-    return f"quarantined {project} {index_url}"
+def vouched_mark(sha256: str) -> str:
+    """Return the key of the mark that `deletions.vouch_for` writes for a file."""
+    return f"vouched {sha256}"
 
 
 def is_for(file: FileRecord, key: str, reason: str, detail: str) -> bool:

@@ -75,12 +75,21 @@ def last_content(catalog: Catalog, url: str, *, is_verified: bool = True) -> Url
 def note_login(catalog: Catalog, url: str) -> None:
     """Note that a URL has been requested with a login."""
     if not has_had_login(catalog, url):
-        catalog.set_mark(f"login {url_digest(storable_url(url))}", "")
+        catalog.set_mark(_login_mark(storable_url(url)), "")
 
 
 def has_had_login(catalog: Catalog, url: str) -> bool:
     """Return whether `note_login` has noted a URL."""
-    return catalog.get_mark(f"login {url_digest(storable_url(url))}") is not None
+    return catalog.get_mark(_login_mark(storable_url(url))) is not None
+
+
+def marks_of_url(storable: str) -> list[str]:
+    """Return the keys of all marks that the catalog may have about a `storable_url`."""
+    return [_login_mark(storable), *(_mark(storable, is_verified=each) for each in (True, False))]
+
+
+def _login_mark(storable: str) -> str:
+    return f"login {url_digest(storable)}"
 
 
 def _mark(storable: str, *, is_verified: bool) -> str:

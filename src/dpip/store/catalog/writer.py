@@ -44,6 +44,7 @@ class Writer:
         self._changed = threading.Condition()
         self._queue: deque[Queued] = deque()
         self._closed = False
+        self.commits = 0
         self._thread = threading.Thread(target=self._run, name="catalog-writer", daemon=True)
         self._thread.start()
 
@@ -82,6 +83,7 @@ class Writer:
                 outcome.append((done, None))
                 outcome[-1] = (done, self._run_one(write))
             self._connection.execute("COMMIT")
+            self.commits += 1
         except sqlite3.Error as error:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")

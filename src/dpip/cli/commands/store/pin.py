@@ -23,6 +23,7 @@ from dpip.simple.filenames import release_of
 from dpip.store.catalog.deletions import vouch_for
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
+from dpip.store.kept_pages import KeptPages
 from dpip.store.prefetched import stored_hashes
 
 if TYPE_CHECKING:
@@ -76,6 +77,7 @@ def run(args: argparse.Namespace) -> int:
             for root in roots:
                 pins.add(root, args.name)
             _vouch_for_single_files(loaded, args.what)
+            _keep_pages(loaded, archives, roots)
             changed = len(roots)
         else:
             name = None if args.all_names else args.name
@@ -92,6 +94,13 @@ def run(args: argparse.Namespace) -> int:
         answer |= {"taken": found.taken, "missing": found.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
+
+
+def _keep_pages(loaded: Settings, archives: Archives, roots: list[CID]) -> None:
+    """Save what pinned files need to install, so that it survives the loss of `cache.db`."""
+    if filenames := [each.filename for each in map(archives.published_as, roots) if each]:
+        with Databases(loaded.home) as databases:
+            KeptPages(databases.state, databases.catalog).save(archives.pinned_names(), filenames)
 
 
 def _vouch_for_single_files(loaded: Settings, words: list[str]) -> None:

@@ -98,7 +98,7 @@ def _check_blocked(subject: Subject, home: Path) -> None:
     if similar := [str(each) for each in own if subject.name and each.name == subject.name]:
         hint = f"name a block as it was made: {', '.join(map(repr, similar))}"
         raise UsageError(f"this home has no block of exactly {subject}", hint=hint)
-    hint = "see `dpip rules`; a block can only be lifted where it was made"
+    hint = "see `dpip rules`; a block or a quarantine can only be lifted where it was made"
     raise UsageError(f"this home has not blocked {subject}", hint=hint)
 
 

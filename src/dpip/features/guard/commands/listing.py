@@ -10,6 +10,7 @@ from dpip import settings
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.features.guard.policy import GuardPolicy, describe
+from dpip.features.guard.quarantines import describe_quarantine, quarantine_as_json
 from dpip.features.guard.rules import moment
 from dpip.features.guard.summary import RuleSummary
 from dpip.store.databases import Databases
@@ -39,5 +40,7 @@ def run(args: argparse.Namespace) -> int:
         lines = lines or ["No blocks or exceptions."]
     else:
         lines = summary.lines()
-    print_result(msgspec.to_builtins(found), *lines, as_json=args.json, is_prose=True)
+    lines += map(describe_quarantine, policy.quarantines.in_force)
+    answer = [*msgspec.to_builtins(found), *map(quarantine_as_json, policy.quarantines.in_force)]
+    print_result(answer, *lines, as_json=args.json, is_prose=True)
     return 0

@@ -68,6 +68,7 @@ def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
             lines.append(f"  hint: find installed copies with `dpip rules who-has {subject}`")
         elif hint:
             lines.append(f"  hint: {hint}")
+    lines += found.get("quarantines", ())
     lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in found["alarms"]]
     if not lines:
         raise FileNotFound(f"no file of {subject} is known", hint="check the name and the version")

@@ -62,7 +62,7 @@ async def _filter_again(catalog: Catalog, scope: MirrorScope, name: str, now: fl
         return
     project, left_out = scope.filter_page(page)
     if left_out:
-        fetched = Fetched(project, Validators(sender=record.sender), left_out)
+        fetched = Fetched(project, Validators(sender=record.sender), left_out, stale=True)
         await store_page(catalog, name, fetched, now=now)
 
 

@@ -134,6 +134,9 @@ class NewsPublisher:
             return self._upload_news(project_of(name))
         if record is None or record.source != DEFAULT_SOURCE:
             return []
+        if not record.confirmed_at:
+            # It may be an excerpt (`store/kept_pages.py`), and the index will send the page again.
+            return []
         page = None if record.absent else self._catalog.page(name)
         if page is None:
             known = records.file_rids(self._cache, name)

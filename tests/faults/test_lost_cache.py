@@ -1,0 +1,186 @@
+"""After the loss of `cache.db`, what was kept still installs, and nothing else is allowed."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.features.guard.records import ask, command, path_of
+from tests.features.peers.processes import filenames, page
+from tests.features.prefetch.test_prefetch import prefetch, requirements
+from tests.features.prefetch.test_urls import LINKED, MODEL, Forge, installed
+from tests.node.nodes import dpip, node
+from tests.node.test_deleted_files import (
+    GONE,
+    OLD,
+    download,
+    home,  # noqa: F401 - a fixture
+    index,  # noqa: F401 - a fixture
+    uv_install,
+    uv_sync,
+    yanked,
+)
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.base.system.databases import mark_damaged
+from dpip.store.content_store import Limit
+from dpip.store.databases import Databases
+from dpip.store.state_schema import _OLDEST_TABLES
+
+# ruff: noqa: F811 - the fixtures above
+pytestmark = pytest.mark.process
+
+
+def lose_cache(home: Path) -> None:
+    assert (home / "cache.db").exists()
+    for path in home.glob("cache.db*"):
+        path.unlink()
+
+
+@pytest.mark.full_except("before")
+@pytest.mark.parametrize("deleted", ["before", "after", "with its project", "never, but offline"])
+def test_a_pinned_release_installs(index: FixtureIndex, home: Path, deleted: str) -> None:
+    with node(home) as running:
+        download(running)
+        if deleted == "before":
+            index.projects["demo"].remove(GONE)
+            assert filenames(running.url, "demo") == [OLD.filename]
+    command(home, "store", "pin", "demo==2.0")
+    lose_cache(home)
+    index.projects["demo"] = [OLD]
+    if deleted == "with its project":
+        del index.projects["demo"]
+    elif deleted == "never, but offline":
+        index.switches.status = 503
+    with node(home):
+        done = dpip("download", "demo==2.0")
+        assert done.returncode == 0, done.stderr
+    assert Path(GONE.filename).read_bytes() == GONE.content
+
+
+def test_a_release_that_was_deleted_after_its_pin_is_not_offered_as_a_current_one(
+    index: FixtureIndex, home: Path
+) -> None:
+    with node(home) as running:
+        download(running)
+        command(home, "store", "pin", "demo==2.0")
+        index.projects["demo"].remove(GONE)
+        assert yanked(running) == [GONE.filename]
+    for _ in range(2):
+        lose_cache(home)
+        with node(home, "--offline") as running:
+            assert yanked(running) == [GONE.filename]
+
+
+def test_a_prefetched_project_installs_offline(
+    index: FixtureIndex, home: Path, tmp_path: Path
+) -> None:
+    index.add("needed", wheel("needed", "2.0"))
+    with Forge() as forge, FixtureIndex() as extra, node(home):
+        extra.switches.hashes = extra.switches.json = False
+        extra.add("acme", wheel("acme", "1.0"))
+        options = f"--extra-index-url {extra.url}\n-f {forge.links}\n"
+        project = requirements(
+            tmp_path / "project", f"{options}acme\nlinked\nmodel @ {forge.model}\n"
+        )
+        prefetch(home, project)
+    lose_cache(home)
+    prefetch(home, "--check", project)
+    with Databases(home) as databases:
+        assert {MODEL.sha256, LINKED.sha256} < Limit(databases, 1).spared()
+    with node(home, "--offline"):
+        done = dpip(*uv_install("-r", str(project / "requirements.txt")))
+        assert done.returncode == 0, done.stderr
+    assert installed(Path("target")) == {"acme-1.0", "linked-1.0", "model-1.0", "needed-2.0"}
+
+
+@pytest.mark.full
+def test_a_prefetched_lock_file_installs_offline(
+    index: FixtureIndex, home: Path, tmp_path: Path
+) -> None:
+    words = uv_sync(index, tmp_path)
+    shutil.rmtree("made")
+    with node(home):
+        prefetch(home, "uv.lock")
+    lose_cache(home)
+    index.switches.status = 503
+    prefetch(home, "--check", "uv.lock")
+    with node(home):
+        done = dpip(*words)
+        assert done.returncode == 0, done.stderr
+
+
+def test_no_page_is_made_from_file_names_but_blocks_find_them(
+    index: FixtureIndex, home: Path
+) -> None:
+    with node(home) as running:
+        download(running)
+    lose_cache(home)
+    with node(home, "--offline") as running:
+        assert page(running.url, "demo") is None
+        # News for subscribers are made from these changes.
+        assert not running.node.stored.catalog.changed_since(0)
+        assert ask(running.url + path_of(GONE)) == (200, GONE.content)
+        command(home, "block", "demo==2.0", "--why", "bad")
+        assert ask(f"{running.url}/ipfs/f01551220{GONE.sha256}?format=raw")[0] == 410
+
+
+def test_a_rescued_page_without_its_record_is_not_taken_for_upstreams(
+    index: FixtureIndex, home: Path
+) -> None:
+    with node(home) as running:
+        download(running)
+    with closing(sqlite3.connect(home / "cache.db")) as database, database:
+        database.execute("DELETE FROM projects")
+    mark_damaged(home / "cache.db")
+    with node(home, "--offline") as running:
+        assert page(running.url, "demo") is None
+
+
+def test_a_release_without_an_upload_time_stays_in_cooldown(
+    index: FixtureIndex, home: Path
+) -> None:
+    index.switches.upload_times = False
+    old = [OLD.filename, GONE.filename]
+    with node(home, DPIP_COOLDOWN="7d") as running:
+        download(running)
+        index.add("demo", wheel("demo", "3.0"))
+        assert filenames(running.url, "demo") == old
+    lose_cache(home)
+    index.add("demo", wheel("demo", "4.0"))
+    with node(home, DPIP_COOLDOWN="7d") as running:
+        assert filenames(running.url, "demo") == old
+
+
+@pytest.mark.parametrize("cache", ["sound", "damaged", "missing"])
+def test_an_upgrade_takes_decisions_out_of_the_cache(
+    index: FixtureIndex, home: Path, cache: str
+) -> None:
+    index.add("bad", bad := wheel("bad", "1.0"))
+    with node(home) as running:
+        download(running)
+        command(home, "store", "pin", "demo==2.0")
+        for archive in (OLD, bad):
+            assert ask(running.url + path_of(archive))[0] == 200
+        index.status["bad"] = ("quarantined", "steals keys")
+        assert not filenames(running.url, "bad")
+    index.projects.clear()
+    (home / "state.db").unlink()
+    with closing(sqlite3.connect(home / "state.db")) as database:
+        database.executescript(f"{_OLDEST_TABLES} PRAGMA user_version=3")
+    with closing(sqlite3.connect(home / "cache.db")) as database, database:
+        marks = {"prefetched x": f'[".", ["{OLD.filename}"]]', "quarantined bad ": "steals keys"}
+        database.executemany("INSERT INTO marks VALUES (?,?)", marks.items())
+    if cache != "sound":
+        lose_cache(home)
+    if cache == "damaged":
+        (home / "cache.db").write_bytes(b"rubbish" * 1000)
+    assert ("steals keys" in command(home, "rules")) == (cache == "sound")
+    if cache == "sound":
+        lose_cache(home)
+        with node(home) as running:
+            assert yanked(running) == [OLD.filename, GONE.filename]
+            assert ask(running.url + path_of(bad))[0] == 403
