@@ -152,7 +152,7 @@ def test_an_extra_index_cannot_quarantine_upstreams_project(
         assert proxied(running, page_url, extra.url)[0] == 200
         assert proxied(running, file_url, extra.url)[0] == 200
         extra.status["demo"] = STATUS
-        proxied(running, page_url, extra.url)
+        assert GONE.filename.encode() not in proxied(running, page_url, extra.url)[1]
         assert proxied(running, file_url, extra.url)[0] == 403
         succeeds(*sync)
         assert extra.url in command(home, "rules", "explain", "demo")

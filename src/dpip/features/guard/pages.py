@@ -18,6 +18,7 @@ from msgspec import structs
 from dpip.features.guard.rules import NoticeKind, Subject, listed_files, short_line, version_of
 from dpip.simple.page import WithheldRelease
 from dpip.simple.repository import UpstreamInvalid
+from dpip.store.catalog.page_values import offered
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
@@ -79,7 +80,9 @@ class WithheldFiles:
             page, withheld=_for_user(page.name, withheld), withheld_releases=withheld.releases
         )
         if not (withheld.removed or withheld.pinned_only):
-            return page
+            # A decoded page in quarantine has no files, but the index's response may list them.
+            # pip ignores the status, and would take them from its own cache.
+            return page.filtered(offered, QUARANTINED) if withheld.whole else page
         return page.filtered(lambda project: without_withheld(project, withheld), withheld)
 
 
