@@ -33,15 +33,10 @@ _PINNED = "SELECT filename FROM pins JOIN archives ON root = cid WHERE name <> '
 def carry_over(state: sqlite3.Connection, folder: Path) -> None:
     """Copy quarantines, prefetched projects, and the pages of pinned and prefetched files."""
     home = Home(folder)
+    copy_quarantines(state, home)
     with _reading(home.blocks / "index.sqlite") as read:
         filenames = {filename for (filename,) in read(_PINNED)}
     with _reading(home.catalog) as read:
-        for each in _quarantines(read):
-            state.execute(
-                "INSERT INTO quarantines (source, project, body) VALUES (?,?,?)"
-                " ON CONFLICT DO NOTHING",
-                (each.source, each.project, msgspec.json.encode(each).decode()),
-            )
         for install, value in _marks(read, "prefetched ").items():
             with contextlib.suppress(ValueError):
                 path, names = json.loads(value)
@@ -57,8 +52,22 @@ def carry_over(state: sqlite3.Connection, folder: Path) -> None:
             state.execute(statement, (name, read_excerpts(read, indexes, name, files)))
 
 
+def copy_quarantines(state: sqlite3.Connection, home: Home) -> None:
+    """Add the quarantines that the catalog shows. That also helps to recover a lost state."""
+    with _reading(home.catalog) as read:
+        for each in _quarantines(read):
+            state.execute(
+                "INSERT INTO quarantines (source, project, body) VALUES (?,?,?)"
+                " ON CONFLICT DO NOTHING",
+                (each.source, each.project, msgspec.json.encode(each).decode()),
+            )
+
+
 def _quarantines(read: Read) -> Iterator[Quarantine]:
-    query = "SELECT project, index_url, detail FROM tombstones WHERE reason='quarantined'"
+    query = (
+        "SELECT name, index_url, '' FROM projects WHERE status='quarantined'"
+        " UNION ALL SELECT project, index_url, detail FROM tombstones WHERE reason='quarantined'"
+    )
     reasons = {f"{name} {index_url}": detail for name, index_url, detail in read(query)}
     for key, reason in (reasons | _marks(read, "quarantined ")).items():
         name, _, index_url = key.partition(" ")

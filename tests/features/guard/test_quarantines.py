@@ -29,6 +29,7 @@ from tests.node.test_deleted_files import (
 from tests.simple.fixture_index import FixtureIndex
 
 from dpip.base.errors import DiskFull
+from dpip.features.private.recovery import recover
 from dpip.store import quarantine_table
 from dpip.store.databases import Databases
 from dpip.store.quarantine import Quarantine
@@ -127,6 +128,15 @@ def test_only_a_newer_page_of_that_index_ends_it_and_deleted_files_stay_blocked(
         lose_cache(home)
     [listed] = command(home, "rules", "--json")
     assert (listed["action"], listed["files"]) == ("quarantine", [GONE.filename])
+
+
+def test_a_recovered_state_gets_it_from_the_catalog(index: FixtureIndex, home: Path) -> None:
+    with node(home) as running:
+        download(running)
+        quarantine(index, running)
+    (home / "state.db").unlink()
+    assert recover(home, "alice")
+    assert "quarantine of demo" in command(home, "rules")
 
 
 @pytest.mark.full

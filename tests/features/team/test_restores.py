@@ -139,6 +139,21 @@ async def test_a_member_that_was_away_during_two_restores_loses_nothing(office: 
 
 
 @in_office()
+async def test_a_restored_server_takes_back_a_quarantine(office: Office) -> None:
+    alice = await office.member()
+    saved = save(office)
+    office.index.status["demo"] = ("quarantined", "steals keys")
+    assert await alice.versions("demo") == []
+    assert await alice.problem() is None
+    del office.index.projects["demo"]
+    await go_back(office, saved)
+    assert not office.server.stored.quarantines.in_force
+    assert await alice.problem() == "team-restored"
+    for node in (office.server, alice.node):
+        assert [each.reason for each in node.stored.quarantines.in_force] == ["steals keys"]
+
+
+@in_office()
 async def test_a_rollback_is_noticed_even_after_new_rules_and_without_a_token(
     office: Office,
 ) -> None:

@@ -390,7 +390,7 @@ class PageCache:
             # After a write has failed, the validators are those of the page before.
             known = None if self.catalog.is_unsaved(name) else stored.record.validators
             if contradicts_quarantine(self.catalog, stored.record):
-                # Only a whole page can end a quarantine.
+                # Only a whole page can begin or end a quarantine.
                 known = None
         was_expired = name in self._expired
         # An `expire` from now on is about a change that this answer may lack.

@@ -29,9 +29,10 @@ def last_quarantine(catalog: Catalog, record: PageRecord) -> Quarantine | None:
 
 
 def contradicts_quarantine(catalog: Catalog, record: PageRecord) -> bool:
-    """Return whether a stored page lacks an active quarantine, such as one from the team's node."""
+    """Return whether a stored page and `state.db` disagree, as after new rules of a team."""
     quarantine = last_quarantine(catalog, record)
-    return quarantine is not None and quarantine.is_active and record.status != QUARANTINED
+    is_active = quarantine is not None and quarantine.is_active
+    return is_active != (record.status == QUARANTINED)
 
 
 def update_quarantine(

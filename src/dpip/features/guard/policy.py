@@ -159,7 +159,7 @@ class GuardPolicy:
                 return
             if serial != self.team_serial:
                 self.team, self.team_serial = team_rules(self._stored), serial
-                self._add_quarantines_of_team()
+                self.add_quarantines_of_team(self.team.quarantines)
             own = [r for r in self.log.latest() if self.trusts(r.issuer)]
             self._use([*own, *map(_from_team, self.team.rulings)])
             for ruling in self.log.entries(self._position):
@@ -176,12 +176,12 @@ class GuardPolicy:
             for each in self.quarantines.of_source(DEFAULT_SOURCE)
         ]
 
-    def _add_quarantines_of_team(self) -> None:
-        # They become the member's own, so that they outlast a restore of the team's node.
+    def add_quarantines_of_team(self, reported: Sequence[Quarantine]) -> None:
+        """Store the quarantines in a team's rules as the home's own, so that they outlast those."""
         self.quarantines.update(
             {
                 (each.source, each.project): partial(with_report_of_team, reported=each)
-                for each in self.team.quarantines
+                for each in reported
                 if each.source == DEFAULT_SOURCE
             }
         )

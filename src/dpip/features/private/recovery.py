@@ -30,6 +30,7 @@ from dpip.store import owner_log
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.content_store import ipfs_errors, open_uploads
+from dpip.store.from_cache import copy_quarantines
 from dpip.store.home_check import check_home
 from dpip.store.owner_log import Step
 from dpip.store.restores import note_restore
@@ -102,6 +103,7 @@ def _fill(
             salvage(home.state, connection, tables)
     with state.transaction() as database:
         owner_log.add(database, Step.RECOVER, Home.state.name, user, "routes may be missing")
+        copy_quarantines(database, home)
     store = open_uploads(home.root)
     private = PrivatePackages(state)
     with closing(Catalog(home.catalog)) as catalog:

@@ -112,6 +112,7 @@ class RulesIssuer:
             cooldown_exceptions=policy.cooldown.exceptions_without_logins(),
             malicious=policy.advisories.malicious(),
             public_hosts=self._core.defaults.public_hosts.entries,
+            quarantines=decisions.quarantines,
         )
         digest = sha256(encode_rules((rules, decisions))).hexdigest()
         serial = self._teams.own_serial(digest, now)
@@ -137,6 +138,7 @@ class RulesIssuer:
             rulings=rulings,
             revoked=self._last_times(owner_log.Step.REVOKE),
             cooldown=policy.cooldown.seconds,
+            quarantines=policy.quarantines_for_team(),
             feed_count=policy.feed_count,
             lists={
                 "cooldown_exceptions": policy.cooldown.exceptions_without_logins(),

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from dpip.features.guard.team_rules import TeamRules
+    from dpip.store.quarantine import Quarantine
     from koinode.signing import PrivateKey
 
 _PURPOSE = b"dpip-team-receipt\n"
@@ -62,6 +63,8 @@ class Receipt(msgspec.Struct, frozen=True):
     """When each token was revoked, by its ID."""
     cooldown: float = 0.0
     feed_count: int = 0
+    quarantines: list[Quarantine] = []
+    """Upstream may have deleted these projects since, and would not report them again."""
     lists: dict[str, tuple[str, ...]] = {}
     """The settings that are lists and bear on the rules, by name."""
 

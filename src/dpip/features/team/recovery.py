@@ -106,6 +106,7 @@ def take_back(state: State, policy: GuardPolicy, returned: Receipt, own: Receipt
         log.warning("%s: %s", WAITING, RESUME_HINT)
     _take_names(state, returned, own)
     _take_rulings(state, policy, returned)
+    _take_quarantines(state, policy, returned)
     _take_revocations(state, returned, own)
     _note_settings(state, returned, own)
     # This comes last: after a crash, the receipt is asked for again, and the rest is merged.
@@ -155,6 +156,14 @@ def _take_rulings(state: State, policy: GuardPolicy, returned: Receipt) -> None:
         else:
             _note(state, text, is_taken_back=True)
             policy.log.add(msgspec.structs.replace(ruling, by=_AUTHOR))
+
+
+def _take_quarantines(state: State, policy: GuardPolicy, returned: Receipt) -> None:
+    known = {(each.source, each.project) for each in policy.quarantines.in_force}
+    policy.add_quarantines_of_team(returned.quarantines)
+    for each in policy.quarantines.in_force:
+        if (each.source, each.project) not in known:
+            _note(state, f"the quarantine of {each.project}", is_taken_back=True)
 
 
 def _take_revocations(state: State, returned: Receipt, own: Receipt) -> None:
