@@ -97,6 +97,18 @@ def test_a_prefetched_project_installs_offline(
     assert installed(Path("target")) == {"acme-1.0", "linked-1.0", "model-1.0", "needed-2.0"}
 
 
+def test_a_prefetched_project_is_ready_after_the_index_has_deleted_its_release(
+    index: FixtureIndex, home: Path, tmp_path: Path
+) -> None:
+    project = requirements(tmp_path / "project", "demo==2.0\n")
+    with node(home) as running:
+        prefetch(home, project)
+        del index.projects["demo"]
+        assert yanked(running) == [GONE.filename]
+    lose_cache(home)
+    prefetch(home, "--check", project)
+
+
 @pytest.mark.full
 def test_a_prefetched_lock_file_installs_offline(
     index: FixtureIndex, home: Path, tmp_path: Path

@@ -15,6 +15,7 @@ from functools import cache, cached_property, lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urljoin, urlsplit
 
+from msgspec import structs
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
@@ -55,8 +56,11 @@ from dpip.resolver.stored import (
 )
 from dpip.resolver.without_builds import not_fetched
 from dpip.simple.archive_metadata import read_source
+from dpip.simple.codecs import render
+from dpip.simple.model import Project, with_files
 from dpip.simple.names import project_from_filename
-from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
+from dpip.store.catalog.deletions import deleted_files, former_entry
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX, OWNER_URLS, UNVERIFIED, FileRecord
 from dpip.store.catalog.url_contents import (
     LINKS,
@@ -67,6 +71,7 @@ from dpip.store.catalog.url_contents import (
 )
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
+from dpip.store.prefetched import prefetched_names
 from dpip.store.routing_table import routes_at
 
 if TYPE_CHECKING:
@@ -106,7 +111,8 @@ class IndexOrder(NamedTuple):
 class StoredIndex:
     """What a home has of one index. With a `guard`, what its rules withhold does not count.
 
-    `is_extended` says which projects have uploads beside their files.
+    `is_extended` says which projects have uploads beside their files. `kept` are the names of the
+    pinned and prefetched files, which install even if the index has deleted them.
     """
 
     def __init__(
@@ -116,7 +122,10 @@ class StoredIndex:
         archives: Archives,
         guard: Guard | None = None,
         is_extended: Callable[[str], bool] = lambda _: False,
+        *,
+        kept: Collection[str] = (),
     ) -> None:
+        self._kept = kept
         self._index = index
         self._is_extended = is_extended
         self._guard = guard
@@ -197,8 +206,23 @@ class StoredIndex:
             return UnavailableFact("offline", withheld[present[-1].filename])
         return _not_stored(name)
 
+    def _kept_after_deletion(self, name: str) -> list[File]:
+        """Return the files that a node puts back on a page; see `node/deleted_files.py`."""
+        record = self._catalog.page_record(name)
+        if record is None or record.source in {PRIVATE, TEAM}:
+            return []
+        return [
+            structs.replace(former_entry(self._catalog, file), yanked="deleted from its index")
+            for file, was_listed in deleted_files(self._catalog, name)
+            if was_listed and file.filename in self._kept and file.url.startswith("http")
+        ]
+
     def _read_page(self, name: str) -> StoredProjectPage | None:
-        stored = self._catalog.page(name)
+        project = self._catalog.project(name)
+        if deleted := self._kept_after_deletion(name):
+            project = project or Project(name)
+            project = with_files(project, (*deleted, *project.files))
+        stored = render(project) if project else None
         if self._is_extended(name) and (uploads := self._catalog.page(uploads_of(name))):
             page = json.loads(stored.json) if stored else {"name": name, "files": []}
             page["files"] += json.loads(uploads.json)["files"]
@@ -348,7 +372,9 @@ class StoredPackages:
         upstream: Collection[str | None],
         *,
         guards: Guards | None = None,
+        kept: Collection[str] = (),
     ) -> None:
+        self._kept = kept
         self._catalog = catalog
         self._archives = archives
         self._guards = guards
@@ -356,7 +382,7 @@ class StoredPackages:
         self.relayed = relayed
         self.upstream = upstream
         main, of_urls = (guards.main, guards.of(OWNER_URLS)) if guards else (None, None)
-        self.own = StoredIndex(OWN, catalog, archives, main, routes.extends)
+        self.own = StoredIndex(OWN, catalog, archives, main, routes.extends, kept=kept)
         self.urls = StoredUrls(catalog, archives, of_urls)
         self._open = {OWN: self.own}
 
@@ -364,7 +390,9 @@ class StoredPackages:
         """Return the pages under one key of the catalog, or those of OWN."""
         if key not in self._open:
             guard = self._guards.of(key) if self._guards else None
-            self._open[key] = StoredIndex(key, self._catalog.for_index(key), self._archives, guard)
+            self._open[key] = StoredIndex(
+                key, self._catalog.for_index(key), self._archives, guard, kept=self._kept
+            )
         return self._open[key]
 
     def _places(self, url: str) -> list[StoredIndex]:
@@ -503,7 +531,8 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
             tasks, lambda url: url in known or not (url in upstream or is_node(url))
         )
         guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
-        yield StoredPackages(catalog, archives, routes, extra, upstream, guards=guards)
+        kept = archives.pinned_names() | prefetched_names(databases.state)
+        yield StoredPackages(catalog, archives, routes, extra, upstream, guards=guards, kept=kept)
 
 
 def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:

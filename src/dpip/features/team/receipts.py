@@ -31,13 +31,13 @@ from dpip.simple.routing import (
     source_of_pattern,
     uploads_of,
 )
+from dpip.store.quarantine import Quarantine  # noqa: TC001 - msgspec needs it to decode
 from koinode.signing import verifies
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from dpip.features.guard.team_rules import TeamRules
-    from dpip.store.quarantine import Quarantine
     from koinode.signing import PrivateKey
 
 _PURPOSE = b"dpip-team-receipt\n"
