@@ -42,6 +42,7 @@ def update_quarantine(
     source, now = source_key(catalog.index_url, record.source), record.confirmed_at
     # What the index itself has sent, without the files and the status of followed indexes.
     sent = fetched.decoded or (page if record.sender else None)
+    record = record._replace(serial=(sent or page).last_serial)
 
     def begin(before: Quarantine | None) -> Quarantine:
         is_of_index = sent is not None and sent.status == QUARANTINED
