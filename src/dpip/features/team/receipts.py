@@ -31,6 +31,7 @@ from dpip.simple.routing import (
     source_of_pattern,
     uploads_of,
 )
+from dpip.store.quarantine import Quarantine  # noqa: TC001 - msgspec needs it to decode
 from koinode.signing import verifies
 
 if TYPE_CHECKING:
@@ -62,6 +63,8 @@ class Receipt(msgspec.Struct, frozen=True):
     """When each token was revoked, by its ID."""
     cooldown: float = 0.0
     feed_count: int = 0
+    quarantines: list[Quarantine] = []
+    """Upstream may have deleted these projects since, and would not report them again."""
     lists: dict[str, tuple[str, ...]] = {}
     """The settings that are lists and bear on the rules, by name."""
 
