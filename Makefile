@@ -168,7 +168,8 @@ oracle: $(STAMP)
 	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED)
 
 # Mutated requests, uploads, questions and recipes, for twenty minutes; before that, mutated
-# archives and blocks, and a hundred kills of a process that writes to the block store.
+# archives and blocks, a hundred kills of a process that writes to the block store, and a hundred
+# random sequences of accidents to a team's server.
 fuzz: $(STAMP)
 	$(BIN)/python -m pytest -n auto -q -m "long and not alone"
 	$(BIN)/python -m tests.attacks.fuzz
