@@ -387,7 +387,7 @@ class BadDays(RuleBasedStateMachine):
 def go_through_days(examples: int, steps: int) -> None:
     # A failure is printed step by step. Shrinking it would take many minutes.
     chosen = settings(max_examples=examples, stateful_step_count=steps, phases=[Phase.generate])
-    run_state_machine_as_test(BadDays, settings=chosen)  # type: ignore[no-untyped-call]
+    run_state_machine_as_test(BadDays, settings=chosen)
 
 
 @pytest.mark.process
