@@ -149,5 +149,5 @@ def test_invalid_url_is_rejected(url: str) -> None:
 
 
 def test_a_multipart_body_streams_its_chunks() -> None:
-    body = b"".join(multipart(lambda: [b"a", b"", b"b"]))
+    body = b"".join(multipart(lambda: [b"a", b"", b"b"], "limit"))
     assert b"\r\n\r\nab\r\n--" in body

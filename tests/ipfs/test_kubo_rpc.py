@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from unittest.mock import patch
 
 import pytest
 from tests.ipfs import kubo as scratch
@@ -12,6 +13,7 @@ from tests.ipfs.kubo_client import KuboClient
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import NotFound
+from dpip.ipfs.kubo import http
 from dpip.ipfs.kubo.blockstore import KuboBlockstore
 from dpip.ipfs.kubo.http import RpcError
 
@@ -54,6 +56,13 @@ def test_incomplete_car_is_rejected(kubo: scratch.Kubo, rpc: KuboClient) -> None
     header_and_root = car[: len(car) - 2_000_000]
     with pytest.raises((NotFound, RpcError)):
         rpc.dag_import(lambda: [header_and_root])
+
+
+def test_a_block_may_contain_an_earlier_request(rpc: KuboClient) -> None:
+    with patch.object(http, "multipart", wraps=http.multipart) as multipart:
+        rpc.block_put(b"first")
+    block = b"".join(http.multipart(*multipart.call_args.args)) + b"after its last boundary"
+    assert rpc.block_get(rpc.block_put(block)) == block
 
 
 def test_mfs_copy(rpc: KuboClient) -> None:

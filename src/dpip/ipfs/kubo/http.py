@@ -10,6 +10,7 @@ import base64
 import http.client
 import io
 import json
+import secrets
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
@@ -39,7 +40,6 @@ class Unauthorized(RpcError):
 
 Upload = Callable[[], Iterable[bytes]]
 """Returns the chunks of a file. It is called for each attempt."""
-BOUNDARY = "dpip-7c1f0a5b9e3d4f62"
 
 
 class RpcClient:
@@ -77,8 +77,10 @@ class RpcClient:
             params.append((name.replace("_", "-"), text))
         headers, body = dict(self._headers), None
         if upload is not None:
-            headers["Content-Type"] = f"multipart/form-data; boundary={BOUNDARY}"
-            body = partial(multipart, upload)
+            # The author of a package chooses its bytes, and must not be able to guess this.
+            boundary = secrets.token_hex(16)
+            headers["Content-Type"] = f"multipart/form-data; boundary={boundary}"
+            body = partial(multipart, upload, boundary)
         request = HttpRequest("POST", f"/api/v0/{command}?{urlencode(params)}", headers, body)
         try:
             with self._connections.exchange(request, timeout=timeout) as response:
@@ -104,15 +106,15 @@ class RpcClient:
         return lines[-1] if lines else {}
 
 
-def multipart(upload: Upload) -> Iterator[bytes]:
+def multipart(upload: Upload, boundary: str) -> Iterator[bytes]:
     """Yield a multipart body with one file."""
     yield (
-        f"--{BOUNDARY}\r\n"
+        f"--{boundary}\r\n"
         'Content-Disposition: form-data; name="file"; filename="file"\r\n'
         "Content-Type: application/octet-stream\r\n\r\n"
     ).encode()
     yield from (chunk for chunk in upload() if chunk)
-    yield f"\r\n--{BOUNDARY}--\r\n".encode()
+    yield f"\r\n--{boundary}--\r\n".encode()
 
 
 def _authorization(secret: str | None) -> dict[str, str]:
