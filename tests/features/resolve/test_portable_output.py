@@ -36,7 +36,11 @@ STOOL = wheel("stool", "1.0")
         ("-e app @ file:///${PROJECT_ROOT}/lib", "-e file:///${PROJECT_ROOT}/lib", "../lib"),
         (f"wheels/{STOOL.filename}", f"wheels/{STOOL.filename}", f"../wheels/{STOOL.filename}"),
         ("-f wheels\nstool", "--find-links wheels\n\nstool==1.0", f"../wheels/{STOOL.filename}"),
-        ("-e . --config-settings editable_mode=compat", "-e .", ".."),
+        (
+            "-e . --config-settings editable_mode=compat",
+            "-e . \\\n    --config-settings editable_mode=compat",
+            "..",
+        ),
     ],
 )
 def test_paths_stay_relative(checkout: Checkout, line: str, written: str, path: str) -> None:

@@ -394,6 +394,7 @@ def rendered(
         hashes=args.generate_hashes,
         annotate=not args.no_annotate,
         constraints=request.constraints,
+        given=request.requirements,
     )
     return options + header + body, warnings
 

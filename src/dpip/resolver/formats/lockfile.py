@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from typing import TYPE_CHECKING, Any
 
 from dpip.resolver.formats.portable import requested_revision, requirement_text
@@ -31,22 +32,32 @@ def requirements(
     hashes: bool = False,
     annotate: bool = True,
     constraints: Iterable[UserRequirement] = (),
+    given: Iterable[UserRequirement] = (),
 ) -> str:
-    """Return `name==version` lines, each followed by a comment with what requires or limits it."""
+    """Return `name==version` lines, each followed by a comment with what requires or limits it.
+
+    `given` are the user's requirements, whose `--config-settings` are kept.
+    """
     limits: dict[str, set[str]] = {}
     for each in constraints:
         limits.setdefault(each.requirement.name, set()).add(_option(each.origin, "-c"))
+    settings = {
+        each.requirement.url or each.requirement.name: each.config_settings
+        for each in given
+        if each.config_settings
+    }
     return "".join(
-        _line(pin, hashes=hashes)
+        _line(pin, settings.get(pin.url or pin.name, ()), hashes=hashes)
         + (_revision(pin) + _comment(pin, limits.get(pin.name, set())) if annotate else "")
         for pin in solution.pins
     )
 
 
-def _line(pin: Pin, *, hashes: bool) -> str:
+def _line(pin: Pin, settings: Iterable[str], *, hashes: bool) -> str:
     marker = f" ; {pin.marker}" if pin.marker else ""
     pinned = requirement_text(pin) if pin.url else f"{pin.name}=={pin.version}"
-    options = [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
+    options = [f"--config-settings {shlex.quote(each)}" for each in settings]
+    options += [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
     return " \\\n    ".join([f"{pinned}{marker}", *options]) + "\n"
 
 

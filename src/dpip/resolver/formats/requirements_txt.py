@@ -224,13 +224,21 @@ class RequirementsReader(msgspec.Struct):
     ) -> UserRequirement:
         given = _given(text, self.working_directory, self.environ, origin, editable=editable)
         hashes = []
+        settings = []
         for option, value in options:
             if option == "--hash":
                 hashes.append(self._expand(value).lower())
+            elif option == "--config-settings":
+                settings.append(value)
             else:
                 where = "" if option in REQUIREMENT_OPTIONS else " after a requirement"
                 self.inputs.warnings.append(f"{origin}: {option} is ignored{where}")
-        return msgspec.structs.replace(given, hashes=tuple(hashes))
+        # Settings such as `editable_mode` do not change a project's metadata.
+        if any(not each.startswith("editable") for each in settings):
+            self.inputs.warnings.append(
+                f"{origin}: --config-settings is written out, but not used in builds"
+            )
+        return msgspec.structs.replace(given, hashes=tuple(hashes), config_settings=tuple(settings))
 
     def _expand(self, text: str) -> str:
         return expand_variables(text, self.environ)

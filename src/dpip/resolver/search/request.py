@@ -30,6 +30,8 @@ class UserRequirement(msgspec.Struct, frozen=True):
     """What it requires is wanted, but not the project itself."""
     written: str = ""
     """Its URL or path as the user wrote it: perhaps relative, or with variables."""
+    config_settings: tuple[str, ...] = ()
+    """`KEY=VALUE`, for its build backend."""
 
 
 class FormatControl(msgspec.Struct, frozen=True):
