@@ -33,12 +33,9 @@ def test_an_edit_of_a_clone_is_noticed(package: Path) -> None:
     assert current_state() != before
 
 
-def test_an_installed_package_is_known_by_its_record(package: Path) -> None:
-    for name in ("lamp", "lamp_shade"):
-        (package.parent / f"{name}-1.0.dist-info").mkdir()
-        (package.parent / f"{name}-1.0.dist-info" / "RECORD").write_text("first")
+def test_a_patch_of_an_installed_package_is_noticed(package: Path) -> None:
+    (package.parent / "lamp-1.0.dist-info").mkdir()
+    (package.parent / "lamp-1.0.dist-info" / "RECORD").touch()
     before = current_state()
-    (package.parent / "lamp_shade-1.0.dist-info" / "RECORD").write_text("second")
-    assert current_state() == before
-    (package.parent / "lamp-1.0.dist-info" / "RECORD").write_text("second")
+    (package / "parts" / "bulb.py").write_text("WATTS = 60\n")
     assert current_state() != before

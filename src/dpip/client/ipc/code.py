@@ -20,8 +20,8 @@ _PACKAGES = ("dpip", "koinode")
 
 @functools.cache
 def code_state() -> str:
-    """Return a digest that changes when dpip is installed anew, or when its clone is edited."""
-    files = [path for root in _roots() for path in _records(root) or _sources(root)]
+    """Return a digest that changes when dpip is installed anew, or when a source file is edited."""
+    files = [path for root in _roots() for path in _sources(root)]
     return sha256(" ".join(map(state, files)).encode()).hexdigest()
 
 
@@ -38,20 +38,6 @@ def code_digest() -> str:
 def _roots() -> list[str]:
     specs = filter(None, map(importlib.util.find_spec, _PACKAGES))
     return [root for spec in specs for root in spec.submodule_search_locations or ()]
-
-
-def _records(root: str) -> list[str]:
-    """Return the RECORD files of an installed package; a clone has none.
-
-    An installer writes that file each time, so one look at it does for hundreds of modules. The
-    price is that a change without an installer, such as a patch by hand, is not noticed.
-    """
-    folder, package = os.path.split(root)
-    with contextlib.suppress(OSError):
-        # `Path.glob` would first compile its pattern, which takes longer than all this.
-        names = sorted(name for name in os.listdir(folder) if name.startswith(f"{package}-"))  # noqa: PTH208
-        return list(filter(os.path.isfile, (f"{folder}/{name}/RECORD" for name in names)))
-    return []
 
 
 def _sources(root: str) -> list[str]:
