@@ -1,4 +1,5 @@
 # Two commands matter: `make demo` and `make test`. Each sets up what it needs.
+# `make help` lists the targets that have a comment with two hash signs.
 
 # The first Python that is new enough: the `python3` of some systems is not.
 PYTHON ?= $(shell for python in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do \
@@ -11,37 +12,43 @@ STAMP := $(VENV)/.installed
 # Tests and benchmarks start many processes, which must not compile dpip each time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: environment demo docs test fix lint types types-dpip types-koinode imports
+.PHONY: help environment demo docs test fix lint types types-dpip types-koinode imports
 .PHONY: bytecode unit unit-dpip unit-koinode
 .PHONY: test-processes test-full test-outside soak fuzz simulate clean lock newest test-newest
+
+help: ## List the targets
+	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "%-20s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 $(VENV)/.complete: $(LOCKS)/dev.txt
 	$(if $(PYTHON),,$(error Python 3.11 or later is needed; name one with PYTHON=))
 	LOCKS=$(LOCKS) .ci/environment $(VENV) dev $(PYTHON)
 	touch $@
 
+# For packages in two folders, setuptools' default is an import hook, which slows every start of
+# Python. The mode "compat" puts one folder on the path instead, and warns that it is the old way.
 $(STAMP): $(VENV)/.complete pyproject.toml setup.py koinode/pyproject.toml
-	$(BIN)/python -m pip install --quiet --no-deps --no-build-isolation --editable . --editable koinode
+	PYTHONWARNINGS=ignore $(BIN)/python -m pip install --quiet --no-deps --no-build-isolation \
+		--config-settings editable_mode=compat --editable . --editable koinode
 	touch $@
 
-environment: $(STAMP)
+environment: $(STAMP) ## Create .venv, with dpip and the tools for development
 
-demo: $(STAMP)
+demo: $(STAMP) ## Show the whole system, in under a minute
 	@$(BIN)/python -m demo
 
-test: $(STAMP)
+test: $(STAMP) ## Run the linters, the type checks and the fast tests
 	@$(MAKE) --no-print-directory -j 2 lint unit-koinode types-dpip bytecode types-koinode imports
 	@$(MAKE) --no-print-directory unit-dpip
 
-lint: $(STAMP)
+lint: $(STAMP) ## Run ruff
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 
-fix: $(STAMP)
+fix: $(STAMP) ## Format the code, and apply ruff's fixes
 	$(BIN)/ruff check --quiet --fix --unsafe-fixes --select I,TC,UP,RUF,PIE,SIM,RET,F401 --ignore RUF100 || true
 	$(BIN)/ruff format --quiet
 
-docs: $(STAMP)
+docs: $(STAMP) ## Write the generated reference pages
 	$(BIN)/python docs/generate.py
 	$(BIN)/python koinode/docs/generate.py
 
@@ -49,25 +56,25 @@ docs: $(STAMP)
 TOOLS := $(or $(DPIP_PEERS),.peers)
 .PHONY: docs-site dist release test-image
 
-docs-site:
+docs-site: ## Build the documentation into build/site
 	.ci/environment $(TOOLS)/sphinx peers/sphinx $(PYTHON)
 	rm -rf build/site build/doctrees
 	$(TOOLS)/sphinx/bin/sphinx-build --quiet --fail-on-warning -c docs -d build/doctrees . build/site
 	@echo "wrote build/site/index.html"
 
 # `dist` builds a release, `release` also checks it: see docs/development/releasing.md.
-dist: $(STAMP)
+dist: $(STAMP) ## Build wheels and source archives into dist/
 	.ci/environment $(TOOLS)/release peers/release $(PYTHON)
 	$(BIN)/python scripts/release.py --tools $(TOOLS)/release/bin --index "$$INDEX"
 
-release: dist
+release: dist ## Build them, and test them in empty environments
 	$(BIN)/python -m pytest -n auto -q -m outside tests/release/test_wheels.py
 
 # Needs root, and Debian's buildah and mmdebstrap.
-test-image: $(STAMP)
+test-image: $(STAMP) ## Build and run the container image
 	DPIP_REQUIRE_PEERS=1 $(BIN)/python -m pytest -q -m outside tests/release/test_image.py
 
-types: types-dpip types-koinode
+types: types-dpip types-koinode ## Run mypy
 
 types-dpip: $(STAMP)
 	$(BIN)/mypy
@@ -75,8 +82,8 @@ types-dpip: $(STAMP)
 types-koinode: $(STAMP)
 	cd koinode && ../$(BIN)/mypy
 
-imports: $(STAMP)
-	$(BIN)/lint-imports --no-logo
+imports: $(STAMP) ## Check the import contracts
+	$(BIN)/lint-imports --no-logo import-contracts.toml
 	cd koinode && ../$(BIN)/lint-imports --no-logo
 
 # Tests often wait, so there is one worker more than there are cores.
@@ -87,7 +94,7 @@ PYTEST = $(abspath $(BIN))/python -m pytest -q -n $(WORKERS) --dist worksteal
 bytecode: $(STAMP)
 	@$(BIN)/python -m pytest --collect-only > /dev/null 2>&1 || true
 
-unit: unit-dpip unit-koinode
+unit: unit-dpip unit-koinode ## Run only the fast tests
 
 unit-dpip: $(STAMP)
 	$(PYTEST)
@@ -95,11 +102,11 @@ unit-dpip: $(STAMP)
 unit-koinode: $(STAMP)
 	cd koinode && $(PYTEST) -n 2
 
-test-processes: $(STAMP)
+test-processes: $(STAMP) ## Run the tests that start nodes and other programs
 	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
 	cd koinode && $(PYTEST) -m "process and not full"
 
-test-full: $(STAMP)
+test-full: $(STAMP) ## Run the large tests, and those with browsers and other servers
 	$(PYTEST) -m "(full or laptop) and not (alone or long or outside)"
 	$(BIN)/python -m pytest -q -m "alone and not long"
 	cd koinode && $(PYTEST) -n auto -m full
@@ -107,7 +114,7 @@ test-full: $(STAMP)
 # Windows under Wine, and the conditions of a Mac: see docs/development/platforms.md.
 .PHONY: types-platforms test-without-proc test-windows test-windows-short test-platforms
 WINE_PYTEST := DPIP_PEERS=$(TOOLS) $(BIN)/python scripts/wine.py -m pytest -q --dist worksteal
-test-platforms: types-platforms test-without-proc test-windows-short
+test-platforms: types-platforms test-without-proc test-windows-short ## Run the short checks for Windows and macOS
 
 types-platforms: $(STAMP)
 	printf '%s\n' win32 darwin | xargs -P 2 -I {} \
@@ -123,7 +130,7 @@ test-windows-short: $(STAMP)
 	$(WINE_PYTEST) -n 2 -m "not alone" tests/base/system -k "not (peer or team)"
 	$(WINE_PYTEST) -n 0 -m alone tests/base/system
 
-test-windows: $(STAMP)
+test-windows: $(STAMP) ## Run the tests under Wine
 	.ci/peers/windows $(TOOLS)
 	$(WINE_PYTEST) -n 2 -m "process and not alone" tests/base/system
 	$(WINE_PYTEST) -n 0 -m alone tests/base/system
@@ -131,20 +138,20 @@ test-windows: $(STAMP)
 
 # koinode as its users get it: installed into an empty environment, and tested without dpip or src/.
 .PHONY: test-koinode-alone
-test-koinode-alone:
+test-koinode-alone: ## Install koinode without dpip, and test it
 	work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT && \
 	cp -R koinode "$$work" && $(PYTHON) -m venv "$$work/venv" && cd "$$work/koinode" && \
 	../venv/bin/python -m pip install --quiet --no-compile '.[config,test]' && rm -rf src build && \
 	../venv/bin/python -m pytest -q -m "not full"
 
-test-outside: $(STAMP)
+test-outside: $(STAMP) ## Run the tests that need PyPI
 	$(BIN)/python -m pytest -q -m outside
 
 # Networks of twenty processes; then one node under load and faults: see docs/reliability.md.
 MINUTES ?= 60
 CLIENTS ?= 4
 SEED ?= 1
-soak: $(STAMP)
+soak: $(STAMP) ## Run a node under load and faults, for MINUTES=60
 	$(BIN)/python -m pytest -q -m "alone and long"
 	$(BIN)/python -m tests.faults.soak --minutes $(MINUTES) --clients $(CLIENTS) --seed $(SEED) \
 		--json soak.json
@@ -152,25 +159,25 @@ soak: $(STAMP)
 # Commands with and without dpip: see docs/development/parity.md.
 .PHONY: test-parity test-parity-pairs parity
 COUNT ?= 1000
-test-parity: $(STAMP)
+test-parity: $(STAMP) ## Compare everyday commands with and without dpip
 	$(BIN)/python -m tests.parity scenario=everyday
 
-test-parity-pairs: $(STAMP)
+test-parity-pairs: $(STAMP) ## The same for each pair of conditions
 	$(BIN)/python -m tests.parity scenario=none
 
-parity: $(STAMP)
+parity: $(STAMP) ## The same for bug reports and COUNT=1000 random combinations
 	$(BIN)/python -m tests.parity scenario=reports
 	$(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
 # Installs on random indexes, by dpip and by the oldest and the newest pip.
 .PHONY: oracle
-oracle: $(STAMP)
+oracle: $(STAMP) ## Compare dpip install with pip on random indexes
 	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED)
 
 # Mutated requests, uploads, questions and recipes, for twenty minutes; before that, mutated
 # archives and blocks, a hundred kills of a process that writes to the block store, and a hundred
 # random sequences of accidents to a team's server.
-fuzz: $(STAMP)
+fuzz: $(STAMP) ## Run the fuzzers and the long property tests
 	$(BIN)/python -m pytest -n auto -q -m "long and not alone"
 	$(BIN)/python -m tests.attacks.fuzz
 
@@ -181,11 +188,11 @@ INTO := locks
 RESOLVE := $(BIN)/dpip resolve --quiet --upgrade --universal --only-binary :all: \
 	--generate-hashes --no-annotate
 INTEL_MAC := sys_platform == 'darwin' and platform_machine == 'x86_64'
-lock: $(STAMP)
+lock: $(STAMP) ## Upgrade the files in locks/
 	mkdir -p $(INTO)/peers
 	$(RESOLVE) --python-version 3.11 --required-environment "$(INTEL_MAC)" \
 		'.[object-store]' --group dev \
-		--no-emit-package dpip --no-emit-package koinode --output $(INTO)/dev.txt
+		--no-emit-package dpip --output $(INTO)/dev.txt
 	for input in locks/peers/*.in; do \
 		peer=$$(basename $$input .in); \
 		case $$peer in koi-net-*) python=3.12;; *) python=3.11;; esac; \
@@ -197,39 +204,39 @@ lock: $(STAMP)
 		--legacy-peer-deps --no-audit --no-fund --loglevel=error @helia/verified-fetch@8
 
 # Say what `make lock` would change, and test with that, in an environment of its own.
-newest:
+newest: ## Show what make lock would change
 	$(MAKE) lock INTO=.newest/locks
 	@echo "What 'make lock' would change:"
 	@diff -rU0 locks .newest/locks | sed -n 's/^\([-+][a-z0-9].*\) \\$$/\1/p'
 
-test-newest: newest
+test-newest: newest ## Run make test with the newest releases of all dependencies
 	$(MAKE) test LOCKS=.newest/locks VENV=.newest/venv
 
-clean:
+clean: ## Delete .venv, builds and caches
 	rm -rf $(VENV) .newest build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
 SIZES ?= 10000 100000 1000000
-simulate: $(STAMP)
+simulate: $(STAMP) ## Measure a node with up to a million projects
 	$(BIN)/python -m benchmarks.simulate --sizes $(SIZES)
 
 # Random schedules of joins, restarts, rebuilds and partitions: see koinode/docs/convergence.md.
 .PHONY: simulate-koi
 FIRST ?= 0
 COUNT ?= 1000
-simulate-koi: $(STAMP)
+simulate-koi: $(STAMP) ## Run random schedules of KOI-net nodes
 	cd koinode && ../$(BIN)/python -m tests.schedules --first $(FIRST) --count $(COUNT)
 
-bench-koi: $(STAMP)
+bench-koi: $(STAMP) ## Run the benchmarks of koinode
 	cd koinode && ../$(BIN)/python -m benchmarks.koi
 
 # All tables of docs/benchmarks.md.
 .PHONY: bench
-bench: bench-page
+bench: bench-page ## Run all benchmarks, and write docs/benchmarks.md
 
 # bench-serve, bench-node, bench-dedup, …: one for each module in benchmarks/. OPTIONS are passed on.
-bench-%: $(STAMP)
+bench-%: $(STAMP) ## Run one module of benchmarks/, as in make bench-install
 	$(BIN)/python -m benchmarks.$* $(OPTIONS)
 
 .PHONY: openapi
-openapi: $(STAMP)
+openapi: $(STAMP) ## Write koinode's OpenAPI document
 	$(BIN)/python -m koinode.openapi > koinode/src/koinode/openapi.json

@@ -55,9 +55,10 @@ def build(scratch: Path, index: Subscription | None, tools: Path, output: Path) 
         shutil.copy(ROOT / name, tree / name)
     if index is not None:
         (tree / "src" / "dpip" / "default-index.txt").write_text(f"{index}\n", "utf-8")
-    # With this folder in the tree, dpip would require it by its path: see setup.py.
-    library = (tree / "koinode").rename(scratch / "koinode")
-    wheel(backend("build_sdist", library, output), output)
+    wheel(
+        backend("build_sdist", shutil.copytree(tree / "koinode", scratch / "koinode"), output),
+        output,
+    )
     source = backend("build_sdist", tree, output)
     wheel(source, output, pure=True)
     compiled = wheel(source, scratch)

@@ -43,7 +43,7 @@ jobs:
           name: dist
           path: dist/
       - run: mkdir library && mv dist/koinode-* library/
-      - name: Publish koinode first, because dpip requires it
+      - name: Publish koinode
         uses: pypa/gh-action-pypi-publish@release/v1
         with:
           packages-dir: library/

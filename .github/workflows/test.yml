@@ -45,7 +45,7 @@ jobs:
         run: |
           python -m pip install --no-deps --require-hashes --only-binary :all: \
             --requirement locks/dev.txt --requirement locks/peers/uv.txt
-          python -m pip install --no-deps --no-build-isolation --editable . --editable koinode
+          python -m pip install --no-deps --no-build-isolation --config-settings editable_mode=compat --editable . --editable koinode
       - name: Test dpip in one process
         run: python -m pytest -n auto -q
       - name: Test koinode

@@ -76,7 +76,7 @@ def install(kind: str, python: str) -> Path:
     """Install a wheel into an empty environment; returns the folder of its programs."""
     (file,) = DIST.glob(WHEELS[kind])
     run("uv", "venv", "--python", python, "empty", PYENV_VERSION=python)
-    run("uv", "pip", "install", "--python", "empty", file, *DIST.glob("koinode-*.whl"))
+    run("uv", "pip", "install", "--python", "empty", file)
     return Path.cwd() / "empty" / "bin"
 
 
@@ -106,6 +106,7 @@ def test_an_index_would_accept_the_metadata() -> None:
 @pytest.mark.parametrize("kind", WHEELS)
 def test_contents(kind: str) -> None:
     tracked = run("git", "-C", ROOT / "src", "ls-files").splitlines()
+    tracked += run("git", "-C", ROOT / "koinode" / "src", "ls-files").splitlines()
     (file,) = DIST.glob(WHEELS[kind])
     with zipfile.ZipFile(file) as archive:
         names = set(archive.namelist())

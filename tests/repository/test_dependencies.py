@@ -34,8 +34,7 @@ def pins(lock: Path, marker: Marker | None = None) -> dict[str, set[Version]]:
 
 
 def dependencies() -> list[str]:
-    """Return the dependencies of dpip, but for the KOI-net library."""
-    return list(PROJECT["dependency-groups"]["runtime"])
+    return list(PROJECT["project"]["dependencies"])
 
 
 def in_groups() -> list[str]:
@@ -57,13 +56,18 @@ def missing(wanted: list[str], lock: Path) -> list[str]:
 
 def test_the_lock_holds_what_the_project_asks_for() -> None:
     extras = PROJECT["project"]["optional-dependencies"]
-    wanted = [*PROJECT["build-system"]["requires"], *KOINODE["dependencies"]]
+    wanted = [*PROJECT["build-system"]["requires"], *dependencies()]
     wanted += [*extras["object-store"], *in_groups()]
     assert not missing(wanted, LOCKS / "dev.txt"), "run `make lock`"
 
 
-def test_no_group_asks_an_index_for_our_own_packages() -> None:
-    assert {"dpip", "koinode"}.isdisjoint(Requirement(text).name for text in in_groups())
+def test_dpip_has_the_dependencies_of_the_library_in_its_wheel() -> None:
+    assert set(KOINODE["dependencies"]) <= set(dependencies())
+
+
+def test_no_index_is_asked_for_our_own_packages() -> None:
+    wanted = [*dependencies(), *in_groups()]
+    assert {"dpip", "koinode"}.isdisjoint(Requirement(text).name for text in wanted)
 
 
 @pytest.mark.parametrize("asked", sorted((LOCKS / "peers").glob("*.in")), ids=lambda p: p.stem)
@@ -89,7 +93,8 @@ def test_every_dependency_is_imported(source: str) -> None:
                 imported.update(alias.name.partition(".")[0] for alias in node.names)
             elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
                 imported.add(node.module.partition(".")[0])
-    wanted = dependencies() if source == "src" else KOINODE["dependencies"]
+    of_library = set(KOINODE["dependencies"])
+    wanted = set(dependencies()) - of_library if source == "src" else of_library
     declared = {Requirement(text).name for text in wanted}
     declared -= {"pip"}  # run as a program
     declared -= {"httptools"}  # uvicorn parses with it where it is installed

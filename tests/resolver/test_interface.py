@@ -39,7 +39,7 @@ def test_type_checkers_see_the_names_that_programs_get() -> None:
 
 
 def test_the_contract_allows_the_modules_that_are_described() -> None:
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
+    settings = tomllib.loads((ROOT / "import-contracts.toml").read_text("utf-8"))
     contracts = settings["tool"]["importlinter"]["contracts"]
     [contract] = [each for each in contracts if each.get("protected_modules") == ["dpip.resolver"]]
     allowed = {line.removeprefix("dpip.** -> ") for line in contract["ignore_imports"]}

@@ -29,7 +29,7 @@ If there is no solution, the result is `Impossible`, and says why:
     >>> resolver.close()
 
 The rest of dpip uses the names in `__all__`, and these modules. An import contract in
-pyproject.toml keeps all others private.
+import-contracts.toml keeps all others private.
 
     inputs                      from requirements, projects and scripts to a request
     formats.requirements_txt    pip's requirements files alone
