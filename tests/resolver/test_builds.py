@@ -114,6 +114,37 @@ def test_builds_share_an_environment_only_if_they_need_the_same_wheels(
     assert not c.exists()
 
 
+def test_a_backend_gets_the_pinned_version_of_what_it_asks_for(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    seen = tmp_path / "seen"
+    backend = f"""{BACKEND}
+import helper
+open({str(seen)!r}, "w").write(helper.__version__)
+def get_requires_for_build_wheel(settings): return ["helper"]
+"""
+    index.add("helper", wheel("helper", "2.0"))
+    index.add("extension", source("extension", ["helper==1.0"], backend))
+    assert resolve(index, "extension") == 0
+    assert seen.read_text() == "1.0"
+
+
+@pytest.mark.parametrize(
+    ("backend", "reason"),
+    [
+        ("print('needs a Fortran compiler'); raise SystemExit", "needs a Fortran compiler"),
+        ("import not_declared", "No module named 'not_declared'"),
+        ("import os; os._exit(0)", "cannot call its build backend"),
+    ],
+)
+def test_a_backend_that_gives_no_answer_is_explained(
+    index: FixtureIndex, capsys: pytest.CaptureFixture[str], backend: str, reason: str
+) -> None:
+    index.add("odd", source("odd", [], backend))
+    assert resolve(index, "odd") == 1
+    assert reason in " ".join(capsys.readouterr().err.split())
+
+
 def test_stopping_does_not_wait_until_build_requirements_are_unpacked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -1,8 +1,8 @@
 """Isolated builds (PEP 517, 518, 660): builds metadata or a wheel from a source tree.
 
 A build sees only the standard library and the `[build-system]` requirements, which dpip resolves
-and unpacks into a temporary directory. The hooks run in a child process without site-packages
-(`-I -S`), so installed packages cannot affect the build, and a backend may crash or exit.
+and unpacks into a temporary directory. pyproject-hooks, which pip uses too, calls the hooks in a
+child process. That has no site-packages (`-I -S`), so installed packages cannot affect the build.
 
 Builds of one run that need the same wheels share a directory: unpacking and compiling setuptools
 takes longer than most hooks.
@@ -10,7 +10,6 @@ takes longer than most hooks.
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shutil
@@ -18,19 +17,22 @@ import subprocess
 import sys
 import tempfile
 import threading
+import warnings
 import weakref
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from dpip.base.timeouts import Timeouts
 from dpip.resolver.bootstrap import wheel_install
 from dpip.resolver.errors import BadMetadata, BuildFailed
-from dpip.resolver.metadata.local_archives import wheel_metadata
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from pyproject_hooks import BuildBackendHookCaller
 
     from dpip.resolver.config import BuildOptions
 
@@ -43,30 +45,7 @@ MAX_MESSAGE = 300
 """Maximum length of its last line in an error message."""
 _BUILD_SLOTS = threading.BoundedSemaphore(os.cpu_count() or 2)
 """A backend uses a whole processor, so more concurrent builds would not be faster."""
-
-_HOOKS = """
-import sys
-sys.path[:] = filter(None, sys.path)  # not the current directory
-import importlib, json, os, site, threading, time
-task = json.load(sys.stdin)
-def watch():
-    while os.getppid() == task["parent"]:
-        time.sleep(1)
-    os._exit(1)
-if os.name != "nt":  # there, the parent may be a launcher, and its ID outlives it
-    threading.Thread(target=watch, daemon=True).start()
-site.addsitedir(task["site"])
-sys.path[:0] = [os.path.join(task["source"], p) for p in task["backend_path"]]
-module, _, path = task["backend"].partition(":")
-backend = importlib.import_module(module)
-for part in filter(None, path.split(".")):
-    backend = getattr(backend, part)
-os.chdir(task["source"])
-hook = getattr(backend, task["hook"], None)
-result = {"missing": True} if hook is None else {"value": hook(*task["arguments"])}
-with open(task["result"], "w") as out:
-    json.dump(result, out)
-"""
+_RUN_HOOK = Path(__file__).with_name("run_hook.py")
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,78 +83,85 @@ class IsolatedBuild:
 
     def metadata(self) -> bytes:
         """Return the METADATA of the wheel that the tree builds to."""
-        settings = self.options.settings or None
-        with self.processes.temporary_directory("dpip-build-") as out:
-            tree = self._environment()
-            prepared = self._call(tree, "prepare_metadata_for_build_wheel", str(out), settings)
-            if "missing" not in prepared:
-                return _text(out / str(prepared["value"]) / "METADATA", self.where)
-            wheel = str(self._call(tree, "build_wheel", str(out), settings, None).get("value"))
-            try:
-                return wheel_metadata(out / wheel, wheel)
-            except BadMetadata as error:
-                raise BuildFailed(f"{self.where}: {error.message}") from None
+        with (
+            self.processes.temporary_directory("dpip-build-") as out,
+            self._backend(self._environment()) as backend,
+        ):
+            # If the backend lacks this hook, the library builds a wheel and reads that.
+            name = backend.prepare_metadata_for_build_wheel(str(out), self.options.settings or None)
+            return _text(out / str(name) / "METADATA", self.where)
 
     def wheel(self, target: Path) -> Path:
         """Build a wheel into `target` and return its path."""
         target.mkdir(parents=True, exist_ok=True)
-        settings = self.options.settings or None
-        built = self._call(self._environment(), "build_wheel", str(target), settings, None)
-        return target / str(built.get("value"))
+        with self._backend(self._environment()) as backend:
+            return target / str(backend.build_wheel(str(target), self.options.settings or None))
 
     def _environment(self) -> Path:
         """Return a directory with the build requirements. Without isolation it is empty."""
         if self.options.python:
             return self.processes.environment((), self.where)
-        wheels = self.provide(self.system.requires) if self.system.requires else ()
-        tree = self.processes.environment(wheels, self.where)
-        answer = self._call(tree, "get_requires_for_build_wheel", self.options.settings or None)
-        if more := [str(each) for each in answer.get("value") or []]:
-            return self.processes.environment([*wheels, *self.provide(more)], self.where)
-        return tree
+        declared = self.system.requires
+        tree = self.processes.environment(self.provide(declared) if declared else (), self.where)
+        with self._backend(tree) as backend:
+            more = backend.get_requires_for_build_wheel(self.options.settings or None)
+        if not more:
+            return tree
+        # Both lists together: a backend that asks for `numpy` must get the one that is pinned.
+        return self.processes.environment(self.provide([*declared, *map(str, more)]), self.where)
 
-    def _call(self, tree: Path, hook: str, *arguments: Any) -> dict[str, Any]:
-        """Run a hook. Return {"value": …}, or {"missing": True} if the backend does not have it."""
-        site, python = str(tree / wheel_install.SITE), self.options.python
-        command = [python] if python else [sys.executable, "-I", "-S"]
-        task = {
-            "source": str(self.source),
-            "site": site,
-            "backend": self.system.backend,
-            "backend_path": self.system.backend_path,
-            "hook": hook,
-            "arguments": arguments,
-            "parent": os.getpid(),
-        }
-        path = [str(tree / "bin"), os.environ.get("PATH", "")]
-        scratch = self.processes.temporary_directory("dpip-build-")
-        # The output goes to a file, because it may be large.
-        with _BUILD_SLOTS, scratch as folder, tempfile.TemporaryFile() as output:
-            result = folder / "result.json"
-            code = self.processes.run(
-                [*command, "-c", _HOOKS],
-                json.dumps({**task, "result": str(result)}).encode(),
-                stdout=output,
-                stderr=subprocess.STDOUT,
-                # PYTHONPATH is for programs that the backend starts; the backend itself ignores it.
-                env={
-                    "SOURCE_DATE_EPOCH": "315532800",  # the same source builds to the same bytes
-                    **os.environ,
-                    "PYTHONPATH": site,
-                    "PATH": os.pathsep.join(path),
-                },
+    @contextmanager
+    def _backend(self, tree: Path) -> Iterator[BuildBackendHookCaller]:
+        """Yield the backend with the requirements in `tree`, and convert the library's errors."""
+        import pyproject_hooks as hooks  # noqa: PLC0415 - most runs build nothing
+
+        # They are for the author of the package, like the rest of a successful build's output.
+        warnings.simplefilter("ignore", hooks.BuildBackendWarning)
+        system = self.system
+        try:
+            yield hooks.BuildBackendHookCaller(
+                str(self.source), system.backend, system.backend_path, partial(self._run, tree)
             )
-            if not result.exists():
-                _failed(self.where, code, output)
-            return dict(json.loads(result.read_text("utf-8")))
+        except (hooks.BackendUnavailable, hooks.UnsupportedOperation) as error:
+            _failed(self.where, error.traceback, otherwise=str(error))
+        except (FileNotFoundError, ValueError) as error:
+            # It has exited without an answer, or its `backend-path` leads out of the tree.
+            raise BuildFailed(f"{self.where}: cannot call its build backend: {error}") from None
+
+    def _run(
+        self,
+        tree: Path,
+        cmd: Sequence[str],
+        cwd: str | None = None,
+        extra_environ: Mapping[str, str] | None = None,
+    ) -> None:
+        """Run a hook; a subprocess runner for pyproject-hooks, whose `cmd` starts with a Python."""
+        site = str(tree / wheel_install.SITE)
+        python = [self.options.python] if self.options.python else [sys.executable, "-I", "-S"]
+        environ = {
+            "SOURCE_DATE_EPOCH": "315532800",  # the same source builds to the same bytes
+            **os.environ,
+            **(extra_environ or {}),
+            # For programs that the backend starts; the backend itself ignores it.
+            "PYTHONPATH": site,
+            "PATH": os.pathsep.join([str(tree / "bin"), os.environ.get("PATH", "")]),
+        }
+        command = [*python, str(_RUN_HOOK), str(os.getpid()), site, *cmd[1:]]
+        # The output goes to a file, because it may be large.
+        with _BUILD_SLOTS, tempfile.TemporaryFile() as output:
+            code = self.processes.run(
+                command, stdout=output, stderr=subprocess.STDOUT, cwd=cwd, env=environ
+            )
+            if code:
+                output.seek(max(0, output.seek(0, os.SEEK_END) - MAX_OUTPUT))
+                text = output.read().decode("utf-8", "replace")
+                _failed(self.where, text, otherwise=f"exit code {code}")
 
 
-def _failed(where: str, code: int, output: IO[bytes]) -> NoReturn:
-    """Raise BuildFailed with the end of a backend's output."""
-    size = output.seek(0, os.SEEK_END)
-    output.seek(max(0, size - MAX_OUTPUT))
-    lines = output.read().decode("utf-8", "replace").strip().splitlines()
-    reason = error_in(lines)[:MAX_MESSAGE] or f"exit code {code}"
+def _failed(where: str, output: str, *, otherwise: str) -> NoReturn:
+    """Raise BuildFailed with the error in a backend's output, or `otherwise` if it is empty."""
+    lines = output.strip().splitlines()
+    reason = (error_in(lines) or otherwise)[:MAX_MESSAGE]
     raise BuildFailed(f"{where}: build failed: {reason}", output="\n".join(lines[-40:]))
 
 
@@ -253,15 +239,15 @@ class BuildProcesses:
                 self._directories -= 1
                 self._changed.notify_all()
 
-    def run(self, command: Sequence[str], data: bytes, **options: Any) -> int:
-        """Run a program with `data` as input and return its exit code. Raises BuildFailed."""
+    def run(self, command: Sequence[str], **options: Any) -> int:
+        """Run a program without input and return its exit code. Raises BuildFailed."""
         with self._changed:
             if self._stopped:
                 raise BuildFailed("the run has ended")
-            child = subprocess.Popen(command, stdin=subprocess.PIPE, **options)
+            child = subprocess.Popen(command, stdin=subprocess.DEVNULL, **options)
             self._running.add(child)
         try:
-            child.communicate(data)
+            child.wait()
         finally:
             with self._changed:
                 self._running.discard(child)
