@@ -177,9 +177,11 @@ def test_a_guest_has_the_newest_rules_of_the_team(keeper: Path) -> None:
     guest = guest_of(keeper, "guest")
     keep(keeper, 1)
     assert routes(guest) == {"name1": "team"}
-    keep(guest, 3)
     keep(keeper, 2)
-    assert routes(guest) == {"name3": "team"}
+    assert routes(guest) == {"name2": "team"}
+    keep(guest, 4)
+    keep(keeper, 3)
+    assert routes(guest) == {"name4": "team"}
 
 
 def test_a_guest_may_lose_its_copy_but_does_not_run_without_the_original(keeper: Path) -> None:

@@ -36,6 +36,8 @@ _PASSED_ON = ("rulings", "routes", "owner_log", "quarantines")
 """The tables that a guest may change. Their rows need nothing else, and have keys."""
 _OF_EACH_NODE = ("teams", "own_rules", "known_serials", "kept_pages")
 """The tables that each node writes for itself."""
+FROM_KEEPER = "keeper:"
+"""Before the key of a team, in a guest's table `teams`: the row with the keeper's rules."""
 _Row = tuple[Any, ...]
 _Change = dict[str, tuple[list[_Row], list[_Row]]]
 """By table: the rows that were removed, and those that were added."""
@@ -185,17 +187,31 @@ def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None
             database.execute(f"DELETE FROM {table}")
         rows = source.execute(f"SELECT {','.join(names)} FROM {table}")
         database.executemany(f"INSERT OR IGNORE INTO {table} VALUES ({_marks(names)})", rows)
-    # The guest may not reach the team's node, or it may have newer rules from there.
+    _copy_teams(source, database)
+
+
+def _copy_teams(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
+    """Copy the keeper's rules of a team, because a guest may not reach the team's node.
+
+    They never replace rules that the guest has received by itself. Even newer ones may lack a
+    private name, if the team's node was restored in between. The guest's node compares the two:
+    see `adopt_rules_of_keeper` in `features/team/membership.py`.
+    """
     names = columns(database, "teams")
+    statement = f"REPLACE INTO teams VALUES ({','.join(f':{name}' for name in names)})"
+    serials = dict(database.execute("SELECT key, serial FROM teams"))
+    # Which team counts is up to the node here, by its settings.
+    is_joined = dict(database.execute("SELECT key, is_joined FROM teams"))
     for row in source.execute(f"SELECT {','.join(names)} FROM teams").fetchall():
         team = dict(zip(names, row, strict=True))
-        query = "SELECT serial, is_joined FROM teams WHERE key=:key"
-        if own := database.execute(query, team).fetchone():
-            # Which team counts is up to the node here, by its settings.
-            own_serial, team["is_joined"] = own
-            if own_serial > team["serial"]:
-                continue
-        database.execute(f"REPLACE INTO teams VALUES ({_marks(names)})", [*team.values()])
+        key = team["key"]
+        database.execute(statement, team | {"key": FROM_KEEPER + key, "is_joined": 0})
+        if key not in serials:
+            database.execute(statement, team)
+            continue
+        keeper_has_had_them = serials[key] in {team["serial"], serials.get(FROM_KEEPER + key)}
+        if keeper_has_had_them and serials[key] <= team["serial"]:
+            database.execute(statement, team | {"is_joined": is_joined[key]})
 
 
 def _shared_tables(database: sqlite3.Connection) -> list[str]:

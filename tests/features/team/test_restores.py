@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import sys
 import time
 from contextlib import ExitStack, aclosing
 from typing import TYPE_CHECKING, Any
@@ -15,6 +16,7 @@ from tests.features.private.test_public_names import upload
 from tests.features.team.office import Member, Office, dpip, in_office
 from tests.node import nodes, uploading
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.store.test_shared_state import guest_of
 from tests.timeouts import patient
 
 from dpip.base.invitation import Invitation
@@ -136,6 +138,32 @@ async def test_a_member_that_was_away_during_two_restores_loses_nothing(office: 
     assert blocks(alice.node) == {"demo==1.1", "later"}
     await assert_protected(office, alice)
     assert "the private name acme" in pending(office).taken_back
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has guests")
+@in_office()
+async def test_a_guest_takes_the_keepers_rules_only_if_they_lack_nothing(office: Office) -> None:
+    keeper = await office.member()
+    assert await keeper.problem() is None
+    guest_of(keeper.node.stored.home.root, "guest")
+    guest = await office.member("guest")
+
+    async def block_for_keeper(subject: str) -> None:
+        await office.rule(Action.BLOCK, subject)
+        assert await keeper.problem() is None
+        guest.node.stored.state.catch_up()
+        await guest.node.features.team.reload()
+
+    saved = save(office)
+    await make_changes(office, guest)
+    await go_back(office, saved)
+    await resume(office)
+    await block_for_keeper("later")
+    assert (guest.node.index.is_private("acme"), blocks(guest.node)) == (True, {"demo==1.1"})
+
+    assert await guest.problem() is None
+    await block_for_keeper("last")
+    assert blocks(guest.node) == blocks(keeper.node) == {"demo==1.1", "later", "last"}
 
 
 @in_office()

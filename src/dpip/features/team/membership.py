@@ -42,6 +42,7 @@ from dpip.features.team.protocol import (
 from dpip.features.team.receipts import dropped
 from dpip.features.team.stored_rules import KeptRules
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
+from dpip.store.shared_state import FROM_KEEPER
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -116,6 +117,23 @@ def keep_rules(
     if not teams.keep(invitation.key, answer.serial, rules.routes, answer.rules, confirmed_at):
         raise OlderRules(f"the team's node {invitation.url} has older rules than this machine")
     return rules
+
+
+def adopt_rules_of_keeper(teams: Teams, invitation: Invitation) -> None:
+    """On a guest of a shared home, store the keeper's rules if they are newer and lack nothing.
+
+    Otherwise the guest keeps its own, and can return them to the team's node. Raises the errors of
+    `State`.
+    """
+    own = teams.kept()
+    if own is None or (of_keeper := teams.of(FROM_KEEPER + invitation.key)) is None:
+        return
+    (serial, confirmed_at), rules = of_keeper
+    if serial > own.serial:
+        try:
+            keep_rules(teams, invitation, RulesAnswer(serial, rules, index=""), confirmed_at)
+        except TeamError as error:
+            log.warning("%s", error.message)
 
 
 class Membership:

@@ -21,7 +21,7 @@ from dpip.features.team import protocol, recovery
 from dpip.features.team.client import TeamClient
 from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import SAVE_INTERVAL, Members
-from dpip.features.team.membership import Membership
+from dpip.features.team.membership import Membership, adopt_rules_of_keeper
 from dpip.features.team.overview import (
     Member,
     TeamOverview,
@@ -151,8 +151,11 @@ class TeamService(Service, Explainer):
         if not (self._core.stored.home.is_guest or may_have_left):
             return
         # They may be those of a team that the home has left since.
-        key = Invitation.parse(settings.team).key if settings.team else ""
-        await asyncio.to_thread(Teams(self._core.stored.state).choose, key)
+        invitation = Invitation.parse(settings.team) if settings.team else None
+        teams = Teams(self._core.stored.state)
+        await asyncio.to_thread(teams.choose, invitation.key if invitation else "")
+        if invitation is not None:
+            await asyncio.to_thread(adopt_rules_of_keeper, teams, invitation)
         await self._apply_rules()
         if self.membership is not None:
             await self.membership.reload()
