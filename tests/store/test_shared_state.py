@@ -32,6 +32,7 @@ from dpip.settings import Settings
 from dpip.store import shared_state
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
+from dpip.store.prefetched import keep_prefetched, prefetched_names
 from dpip.store.quarantine import Quarantine
 from dpip.store.shared_packages import copy_pages
 from dpip.store.state import StateLost
@@ -80,6 +81,15 @@ def test_a_quarantine_that_a_guest_learns_of_holds_on_all_machines(keeper: Path)
     for home in (guest_of(keeper, "two"), keeper):
         with Databases(home) as databases:
             assert databases.quarantines.in_force == [quarantine]
+
+
+def test_a_guest_keeps_its_prefetched_files_beside_the_keepers(keeper: Path) -> None:
+    guest = guest_of(keeper, "guest")
+    for home in (guest, keeper):
+        with Databases(home) as databases:
+            keep_prefetched(databases.state, home.name, home, [f"{home.name}.whl"], replace=True)
+    with Databases(guest) as databases:
+        assert prefetched_names(databases.state) == {"guest.whl", "home.whl"}
 
 
 def test_a_change_that_needs_the_keeper_is_refused_and_undone(keeper: Path) -> None:

@@ -34,7 +34,9 @@ if TYPE_CHECKING:
 
 _PASSED_ON = ("rulings", "routes", "owner_log", "quarantines")
 """The tables that a guest may change. Their rows need nothing else, and have keys."""
-_OF_EACH_NODE = ("teams", "own_rules", "known_serials", "kept_pages")
+_PREFETCHES = ("prefetches", "prefetch_trials")
+"""The tables in which a guest has the keeper's rows beside its own."""
+_OF_EACH_NODE = ("teams", "own_rules", "known_serials", "kept_pages", *_PREFETCHES)
 """The tables that each node writes for itself."""
 FROM_KEEPER = "keeper:"
 """Before the key of a team, in a guest's table `teams`: the row with the keeper's rules."""
@@ -187,6 +189,10 @@ def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None
             database.execute(f"DELETE FROM {table}")
         rows = source.execute(f"SELECT {','.join(names)} FROM {table}")
         database.executemany(f"INSERT OR IGNORE INTO {table} VALUES ({_marks(names)})", rows)
+    for table in _PREFETCHES:
+        rows = source.execute(f"SELECT * FROM {table}")
+        marks = _marks(columns(database, table))
+        database.executemany(f"REPLACE INTO {table} VALUES ({marks})", rows)
     _copy_teams(source, database)
 
 
