@@ -16,6 +16,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from tests.contract.test_upgrades import old_home
 
 from dpip.base import output
 from dpip.base.errors import HomeNotWritable, OnAnotherMachine
@@ -90,6 +91,15 @@ def test_a_guest_keeps_its_prefetched_files_beside_the_keepers(keeper: Path) -> 
             keep_prefetched(databases.state, home.name, home, [f"{home.name}.whl"], replace=True)
     with Databases(guest) as databases:
         assert prefetched_names(databases.state) == {"guest.whl", "home.whl"}
+
+
+def test_a_guest_opens_no_database_of_a_keeper_with_an_older_format(tmp_path: Path) -> None:
+    keeper = old_home(3, tmp_path / "keeper")
+    with patch("sqlite3.connect", wraps=sqlite3.connect) as connect:
+        assert routes(guest_of(keeper, "guest"))["acme-tool"] == "private"
+    opened = [str(call.args[0]) for call in connect.call_args_list]
+    # With `immutable`, SQLite takes no lock and writes nothing.
+    assert not [name for name in opened if str(keeper) in name and "immutable" not in name]
 
 
 def test_a_change_that_needs_the_keeper_is_refused_and_undone(keeper: Path) -> None:

@@ -174,10 +174,11 @@ def _keepers_database(home: Home) -> Iterator[sqlite3.Connection | None]:
         lost()
     else:
         with copied(shared.state, home.root) as source:
-            # The keeper may have another release of dpip. Only this copy is migrated.
+            # The keeper may have another release of dpip. Only this copy is migrated, and with
+            # the guest's own cache, because no database may be opened by two machines.
             format_ = replace(FORMAT, schema=lost, keeps_copy=False)
             with format_errors():
-                create_or_migrate(source, shared.state, format_)
+                create_or_migrate(source, shared.state, format_, folder=home.root)
             yield source
 
 

@@ -193,8 +193,12 @@ def _version(database: sqlite3.Connection) -> int:
     return int(database.execute("PRAGMA user_version").fetchone()[0])
 
 
-def create_or_migrate(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
+def create_or_migrate(
+    database: sqlite3.Connection, path: Path, format_: DatabaseFormat, folder: Path | None = None
+) -> None:
     """Create the tables of a new file, whose version is 0, or migrate an older one.
+
+    Migrations read other files from `folder`, by default that of `path`.
 
     Raises FormatTooNew, FormatTooOld, OSError and sqlite3.Error. The file is unchanged then.
     """
@@ -212,12 +216,12 @@ def create_or_migrate(database: sqlite3.Connection, path: Path, format_: Databas
         if version == 0:
             _execute(database, format_.schema())
         else:
-            _migrate(database, path, format_, version)
+            _migrate(database, path, format_, version, folder or path.parent)
         database.execute(f"PRAGMA user_version={format_.version}")
 
 
 def _migrate(
-    database: sqlite3.Connection, path: Path, format_: DatabaseFormat, version: int
+    database: sqlite3.Connection, path: Path, format_: DatabaseFormat, version: int, folder: Path
 ) -> None:
     later_versions = range(version + 1, format_.version + 1)
     if not all(later in format_.migrations for later in later_versions):
@@ -228,7 +232,7 @@ def _migrate(
         migration = format_.migrations[later]
         _execute(database, migration.sql)
         for step in migration.then:
-            step(database, path.parent)
+            step(database, folder)
 
 
 def _keep_copy(path: Path, target: Path) -> None:
