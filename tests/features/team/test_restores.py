@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
 import shutil
 import sys
 import time
@@ -30,6 +31,7 @@ from dpip.features.team.receipts import Receipt, lost_routes
 from dpip.home import Home
 from dpip.settings import Settings
 from dpip.store.databases import Databases
+from dpip.store.quarantine import Quarantine, QuarantinedFile
 from dpip.store.restores import is_waiting, note_restore
 from koinode.signing import PrivateKey
 
@@ -164,6 +166,24 @@ async def test_a_guest_takes_the_keepers_rules_only_if_they_lack_nothing(office:
     assert await guest.problem() is None
     await block_for_keeper("last")
     assert blocks(guest.node) == blocks(keeper.node) == {"demo==1.1", "later", "last"}
+
+
+@in_office()
+async def test_the_quarantines_of_a_large_mirror_do_not_crowd_out_a_receipt(office: Office) -> None:
+    def files() -> tuple[QuarantinedFile, ...]:
+        return tuple(
+            QuarantinedFile("", secrets.token_hex(), secrets.token_hex()) for _ in range(20)
+        )
+
+    alice = await office.member()
+    saved = save(office)
+    office.server.features.guard.policy.add_quarantines_of_team(
+        [Quarantine("upstream", f"bad{day}", "", day, files=files()) for day in range(1000)]
+    )
+    await make_changes(office, alice)
+    await go_back(office, saved)
+    assert await alice.problem() == "team-restored"
+    assert {"the private name acme", "the quarantine of bad999"} <= set(pending(office).taken_back)
 
 
 @in_office()

@@ -41,6 +41,8 @@ if TYPE_CHECKING:
     from koinode.signing import PrivateKey
 
 _PURPOSE = b"dpip-team-receipt\n"
+_MAX_PACKED = 700_000
+"""Bytes that leave room in `protocol.MAX_REQUEST` for the rest of a request."""
 _MAX_UNPACKED = 2**26
 
 
@@ -70,8 +72,17 @@ class Receipt(msgspec.Struct, frozen=True):
 
 
 def sign(receipt: Receipt, key: PrivateKey) -> SignedReceipt:
-    """Return a receipt in the form in which members store it."""
+    """Return a receipt in the form in which members store it.
+
+    A large mirror knows of more quarantines than fit into a request. Then only the newest are kept,
+    so that members can still return the private names and blocks.
+    """
+    quarantines = sorted(receipt.quarantines, key=lambda each: each.since, reverse=True)
     packed = zlib.compress(msgspec.json.encode(receipt))
+    while len(packed) > _MAX_PACKED and quarantines:
+        quarantines = quarantines[: len(quarantines) // 2]
+        shorter = msgspec.structs.replace(receipt, quarantines=quarantines)
+        packed = zlib.compress(msgspec.json.encode(shorter))
     return SignedReceipt(packed, key.sign(_PURPOSE + packed))
 
 
