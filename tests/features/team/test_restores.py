@@ -342,6 +342,10 @@ async def test_a_member_that_has_lost_its_settings_keeps_the_rules_until_it_leav
     await asyncio.to_thread(node.index.routes.reload)
     assert await alice.versions("acme") == ["99.0"]
 
+    # The home joins again by the setting alone, and loses that too.
+    assert await (await office.member()).problem() is None
+    assert office.node("alice").index.is_private("acme")
+
 
 @pytest.mark.parametrize(
     ("rights", "options", "waits"),

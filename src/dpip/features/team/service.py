@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.base.errors import DiskFull
 from dpip.base.handlers.requests import POST
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.invitation import Invitation
@@ -64,7 +66,13 @@ def choose_team(settings: Settings, databases: Databases) -> None:
     Call it before the routing table is read.
     """
     key = Invitation.parse(settings.team).key if settings.team else ""
-    Teams(databases.state).choose(key)
+    teams = Teams(databases.state)
+    if key and teams.has_left():
+        # The setting is back without `dpip join`. If it is lost later, the earlier `dpip leave`
+        # must not end the new rules.
+        with contextlib.suppress(DiskFull):
+            log_joining(databases, Invitation.parse(settings.team).url, "the setting team")
+    teams.choose(key)
 
     def is_trusted(sender: str) -> bool:
         return not sender.startswith(TEAM_SENDER) or sender == TEAM_SENDER + key

@@ -46,9 +46,13 @@ class Teams:
         """
         if not self._state.read("SELECT 1 FROM teams WHERE is_joined != (key=?)", key):
             return
-        steps = [entry.step for entry in self._state.logged(Step.JOIN, Step.LEAVE)]
-        if key or steps[-1:] == [Step.LEAVE]:
+        if key or self.has_left():
             self._state.write("UPDATE teams SET is_joined = (key=?)", key)
+
+    def has_left(self) -> bool:
+        """Return whether the log says that the home has left its team, and joined none since."""
+        entries = self._state.logged(Step.JOIN, Step.LEAVE)
+        return bool(entries) and entries[-1].step == Step.LEAVE
 
     def forget(self) -> None:
         """Delete the rules of all teams."""
