@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.base.system.databases import open_existing
 from dpip.home import Home
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.excerpts import all_indexes, by_project, read_excerpts
@@ -100,8 +101,7 @@ def _marks(read: Read, prefix: str) -> dict[str, str]:
 def _reading(path: Path) -> Iterator[Read]:
     """Yield a function for queries. A database that is missing or damaged has no rows."""
     try:
-        # With `mode=rw`, a missing file is not created.
-        database = sqlite3.connect(f"{path.absolute().as_uri()}?mode=rw", uri=True)
+        opened = open_existing(path)
     except sqlite3.Error:
         yield lambda *_: []
         return
@@ -117,7 +117,7 @@ def _reading(path: Path) -> Iterator[Read]:
             errors.add(str(error))
             return []
 
-    with contextlib.closing(database):
+    with opened as database:
         yield read
     if errors:
         log.warning("%s cannot be read completely: %s", path, min(errors))

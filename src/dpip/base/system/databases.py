@@ -17,6 +17,7 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 from .files import FULL_SYNC, rename_new, sync, sync_folder
 
@@ -245,13 +246,13 @@ def _keep_copy(path: Path, target: Path) -> None:
 
 def snapshot(path: Path, target: Path) -> None:
     """Write a consistent copy of a database that may be in use. Raises sqlite3.Error."""
-    with _existing(path) as source, contextlib.closing(sqlite3.connect(target)) as copy:
+    with open_existing(path) as source, contextlib.closing(sqlite3.connect(target)) as copy:
         source.backup(copy)
 
 
 def check_integrity(path: Path, tables: Iterable[str] = ()) -> None:
     """Read all of a database. Raises sqlite3.Error if it is damaged, or lacks one of `tables`."""
-    with _existing(path) as database:
+    with open_existing(path) as database:
         (verdict,) = database.execute("PRAGMA integrity_check(1)").fetchone()
         if verdict != "ok":
             raise _corrupt(verdict.splitlines()[-1])
@@ -265,9 +266,10 @@ def _require_tables(database: sqlite3.Connection, tables: Iterable[str]) -> None
         database.execute(f"SELECT 1 FROM {table} LIMIT 1").fetchone()
 
 
-def _existing(path: Path) -> contextlib.closing[sqlite3.Connection]:
-    # With `mode=rw`, a database that has just been deleted is not created again.
-    uri = f"{path.absolute().as_uri()}?mode=rw"
+def open_existing(path: Path) -> contextlib.closing[sqlite3.Connection]:
+    """Open a database as it is. Raises sqlite3.Error if it is missing, instead of creating it."""
+    # Not `as_uri`: for a network share on Windows, that has a host name, which SQLite refuses.
+    uri = f"file:{quote(os.fsencode(path), safe='')}?mode=rw"
     return contextlib.closing(sqlite3.connect(uri, uri=True, timeout=BUSY_SECONDS))
 
 
