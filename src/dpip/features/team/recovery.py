@@ -161,9 +161,8 @@ def _take_rulings(state: State, policy: GuardPolicy, returned: Receipt) -> None:
 def _take_quarantines(state: State, policy: GuardPolicy, returned: Receipt) -> None:
     known = {(each.source, each.project) for each in policy.quarantines.in_force}
     policy.add_quarantines_of_team(returned.quarantines)
-    for each in policy.quarantines.in_force:
-        if (each.source, each.project) not in known:
-            _note(state, f"the quarantine of {each.project}", is_taken_back=True)
+    new = [each for each in policy.quarantines.in_force if (each.source, each.project) not in known]
+    _note(state, *(f"the quarantine of {each.project}" for each in new), is_taken_back=True)
 
 
 def _take_revocations(state: State, returned: Receipt, own: Receipt) -> None:
@@ -189,9 +188,11 @@ def _note_settings(state: State, returned: Receipt, own: Receipt) -> None:
             _note(state, f"the setting {name} also had {', '.join(lost)}")
 
 
-def _note(state: State, description: str, *, is_taken_back: bool = False) -> None:
-    state.write(
-        "INSERT INTO lost_changes (description, is_taken_back) VALUES (?,?) ON CONFLICT DO NOTHING",
-        description,
-        int(is_taken_back),
-    )
+def _note(state: State, *descriptions: str, is_taken_back: bool = False) -> None:
+    """Add lost changes to the list that `dpip team` shows."""
+    with state.transaction() as database:
+        database.executemany(
+            "INSERT INTO lost_changes (description, is_taken_back) VALUES (?,?)"
+            " ON CONFLICT DO NOTHING",
+            [(description, int(is_taken_back)) for description in descriptions],
+        )
