@@ -241,7 +241,7 @@ def belongs_to_process(path: Path) -> bool:
 
 
 def check_format(home: Path) -> None:
-    """Raise HomeTooOld if a home has a file in an older format. Nothing is written."""
+    """Raise HomeTooOld if a home has a file that is too old to migrate. Nothing is written."""
     for pattern, layout in _FILES_OF_OLDER_LAYOUTS.items():
         if path := next(home.glob(pattern), None):
             raise HomeTooOld(f"{path} has the format {layout}, which this release does not read")

@@ -87,7 +87,7 @@ class HomeNotWritable(DpipError):
 
 
 class HomeTooOld(DpipError):
-    """The home has a file in an older format. dpip does not convert it, and changes nothing."""
+    """The home has a file in a format that is too old to be migrated. dpip changes nothing."""
 
     slug = "home-too-old"
     exit_code = 3

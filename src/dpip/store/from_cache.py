@@ -1,4 +1,8 @@
-"""The step of the migration to format 4 that moves decisions from `cache.db` to `state.db`."""
+"""The step of the migration to format 4 that moves decisions from `cache.db` to `state.db`.
+
+`dpip node recover` uses a part of it. The cache is read with plain SQL, because opening a `Catalog`
+may create or repair it, and a migration must change nothing but `state.db`.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.excerpts import Read
 
 log = logging.getLogger(__name__)
-_PASSING_ERRORS = ("SQLITE_BUSY", "SQLITE_FULL", "SQLITE_IOERR_SHM")
+_TRANSIENT_ERRORS = ("SQLITE_BUSY", "SQLITE_FULL", "SQLITE_IOERR_SHM")
 _PINNED = "SELECT filename FROM pins JOIN archives ON root = cid WHERE name <> 'archive'"
 
 
@@ -112,7 +116,7 @@ def _reading(path: Path) -> Iterator[Read]:
             return database.execute(query, values).fetchall()
         except sqlite3.DatabaseError as error:
             # After a lock or a full disk, the migration is tried again instead.
-            if getattr(error, "sqlite_errorname", "").startswith(_PASSING_ERRORS):
+            if getattr(error, "sqlite_errorname", "").startswith(_TRANSIENT_ERRORS):
                 raise
             errors.add(str(error))
             return []

@@ -26,8 +26,13 @@ if TYPE_CHECKING:
     from dpip.store.state import State
 
 _RESTORED = "kept pages restored"
-"""A mark with the epoch of the catalog, because marks are also rescued from a damaged one."""
+"""The mark of a catalog that has had the excerpts.
+
+Its value is the catalog's epoch. A new catalog may have rescued the mark from a damaged one, but
+then has another epoch.
+"""
 _IN_INDEXES = "index_url IN (SELECT value FROM json_each(?2))"
+# A cheap query whose result changes with the pages or the files of a project.
 _VERSION = f"""
 SELECT index_url, revision FROM pages WHERE name=?1
 UNION ALL SELECT index_url, http_status FROM projects WHERE name=?1 AND {_IN_INDEXES}
@@ -71,7 +76,7 @@ class KeptPages:
             # Otherwise an empty catalog would overwrite what was kept for it.
             restore_kept_pages(state, catalog)
             saved = {name for (name,) in state.read("SELECT project FROM kept_pages")}
-            # The disk with a project may be away for a while.
+            # A project whose folder is missing counts too: its disk may only be unmounted.
             projects = by_project({*pinned, *prefetched_names(state, with_missing=True)})
             names = projects.keys() if only is None else projects.keys() & by_project(only).keys()
             indexes = all_indexes(catalog.read) if names else []
@@ -89,6 +94,7 @@ class KeptPages:
             self._versions = versions
 
     def _write(self, outdated: set[str], changed: dict[str, bytes]) -> None:
+        # These excerpts are from this very catalog, so they need not be put back into it.
         self._catalog.set_mark(_RESTORED, str(self._catalog.epoch)).result()
         with self._state.transaction() as connection:
             connection.executemany("DELETE FROM kept_pages WHERE project=?", zip(outdated))

@@ -30,6 +30,7 @@ class QuarantinedFile(msgspec.Struct, frozen=True):
     """A file of a project in quarantine. Each field is empty if it is not known.
 
     `url_digest` is a hash of the URL at which the index had the file. The URL may be a secret.
+    The digest is empty for a file of the same project that no page of the index has listed.
     """
 
     filename: str
@@ -37,7 +38,10 @@ class QuarantinedFile(msgspec.Struct, frozen=True):
     url_digest: str
 
     def is_same(self, filename: str, sha256: str) -> bool:
-        """Compare by the hash if both are known, else by the name. Other keys count as no hash."""
+        """Return whether another file is this one: by hash if both have one, otherwise by name.
+
+        `sha256` may be any key of the catalog. One of another length, such as "url-…", is no hash.
+        """
         if self.sha256 and len(sha256) == len(self.sha256):
             return sha256 == self.sha256
         return bool(filename) and filename == self.filename
@@ -46,8 +50,13 @@ class QuarantinedFile(msgspec.Struct, frozen=True):
 class Quarantine(msgspec.Struct, frozen=True):
     """The last quarantine of a project on one index.
 
-    `source` is "upstream", "team", or the URL of another index. `origin` and `serial` are those of
-    the page that has reported it, if known. Times are seconds since the epoch.
+    `source` is "upstream", "team", or the URL of another index. `origin` is the URL of the index
+    whose page has reported it, because the owner may change which index is upstream. It is empty
+    for a quarantine from the rules of a team. `serial` is that page's serial number, if it is
+    known. Times are seconds since the epoch.
+
+    While it is active, `files` are all known files of the project. After its end, they are those
+    that the index has not listed again.
     """
 
     source: str
@@ -94,13 +103,16 @@ class Quarantine(msgspec.Struct, frozen=True):
         )
 
     def with_files(self, files: Iterable[QuarantinedFile]) -> Quarantine:
-        """Return it with more files. Those beyond the limit are left out."""
+        """Return this quarantine with more files. Those beyond the limit are left out."""
         added = (file for file in files if len(file.filename + file.sha256) <= MAX_TEXT)
         limit = MAX_FILES_OF_EXTRA_INDEX if self.host else MAX_FILES
         return replace(self, files=tuple(dict.fromkeys((*self.files, *added)))[:limit])
 
     def ended(self, listed: Mapping[str, str], now: float) -> Quarantine:
-        """Return what is left once the index lists some files: their SHA-256 or "", by name."""
+        """Return this quarantine as ended, with only the files that the index no longer lists.
+
+        `listed` maps the name of each file on the new page to its SHA-256, or to "" if it has none.
+        """
         hashes = set(filter(None, listed.values()))
         files = []
         for file in self.files:

@@ -37,8 +37,8 @@ def record_archives(catalog: Catalog, archives: Archives, now: float) -> int:
         sha256, filename = archive.sha256, archive.filename
         known = catalog.archive(sha256)
         # A command may have stored it before the first start of a node.
-        is_new = known and known.origin != "disk" and catalog.set_aside is None
-        if is_new or (known and catalog.projects_of([sha256])):
+        is_from_command = known and known.origin != "disk" and catalog.set_aside is None
+        if is_from_command or (known and catalog.projects_of([sha256])):
             continue
         name = project_from_filename(filename) or ""
         file = FileRecord(sha256, filename, name, "", sha256, index_url=FOUND_ON_DISK)

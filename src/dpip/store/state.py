@@ -1,7 +1,9 @@
 """`state.db`: what a home knows that cannot be fetched again.
 
-That is uploads, tokens, routes, blocks and exceptions, the team's rules, and removed peers. Only
-this database says which names are private, so an empty one never takes its place by itself: a mark
+That is uploads, tokens, routes, blocks and exceptions, quarantines, the team's rules, removed
+peers, and what pinned and prefetched files need to install.
+
+Only this database says which names are private, so an empty one never takes its place: a mark
 beside it says that the home has one, and without a readable one nothing runs until the owner
 restores a backup or runs `dpip node recover`.
 

@@ -31,7 +31,7 @@ REINDEXED_AT_START = 2**30
 
 
 class Stores(Databases):
-    """The databases and the archives of a home, for its node. A lost catalog is rebuilt.
+    """The databases and the archives of a home, for its node. A lost catalog is replaced.
 
     Raises the errors of `Databases`, and StoreDamaged.
     """

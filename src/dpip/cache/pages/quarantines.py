@@ -1,4 +1,10 @@
-"""Begins and ends quarantines as pages arrive. See `store/quarantine.py`."""
+"""Begins and ends quarantines as pages arrive. `store/quarantine.py` says what one covers.
+
+Any page with the status "quarantined" begins one, because a mistake there only withholds a project.
+A mistake at the end would release malware. So a page ends a quarantine only if it is current, is
+not older than the page that began it, and lists files of the index itself. The files that a
+snapshot or a followed index has added do not count, unless a followed index began the quarantine.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +44,10 @@ def contradicts_quarantine(catalog: Catalog, record: PageRecord) -> bool:
 def update_quarantine(
     catalog: Catalog, record: PageRecord, page: Project, fetched: Fetched
 ) -> None:
-    """Apply a new page, before it is stored. Blocks."""
+    """Begin, update or end the quarantine of a project for a new page. Blocks.
+
+    Call it before the page is stored, while the catalog still has the files of the previous one.
+    """
     source, now = source_key(catalog.index_url, record.source), record.confirmed_at
     # What the index itself has sent, without the files and the status of followed indexes.
     sent = fetched.decoded or (page if record.sender else None)
@@ -54,7 +63,8 @@ def update_quarantine(
             reason=(page.status_reason or "")[:MAX_TEXT],
             since=before.since if before and before.is_active else now,
             origin=record.origin if is_of_index else FOLLOWED,
-            # With a forged serial, another node could keep the index from ever ending it.
+            # The serial is not taken from another node, which could forge a very high one. All
+            # later pages of the index would then look outdated.
             serial=None if record.sender else record.serial,
             files=before.files if before else (),
         ).with_files(_known_files(catalog, record, page))
@@ -73,7 +83,8 @@ def update_quarantine(
         if before.is_active:
             before = before.with_files(_known_files(catalog, record, None))
         if before.origin != FOLLOWED and not record.is_from(before.origin):
-            # Upstream is another index now. It speaks for its own files, but not for those.
+            # The owner has chosen another upstream. Its files are allowed, but it cannot clear
+            # those of the index that began the quarantine.
             return before.ended({}, now)
         return before.ended({file.filename: file.sha256 or "" for file in files}, now)
 
@@ -93,7 +104,10 @@ def _is_outdated(record: PageRecord, quarantine: Quarantine) -> bool:
 def _known_files(
     catalog: Catalog, record: PageRecord, page: Project | None
 ) -> list[QuarantinedFile]:
-    """Return the files that an index may have had of a project, the stored ones first."""
+    """Return the files that an index may have had of a project.
+
+    The stored ones come first, because a quarantine has room for a limited number.
+    """
     name = record.name
     files = list(map(quarantined_file, to_records(page))) if page else []
     # A damaged catalog must not prevent a quarantine.

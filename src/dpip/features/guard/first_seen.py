@@ -36,11 +36,15 @@ def first_seen(
     saved: _Seen = {}
     with contextlib.suppress(OSError, msgspec.DecodeError, UnicodeDecodeError):
         saved = msgspec.json.decode(path.read_bytes(), type=_Seen)
-    arrivals, seen = catalog.arrivals(name), dict(saved)
+    arrivals = catalog.arrivals(name)
+    # The catalog has no time for the files on its first page. If an earlier page was saved here,
+    # those that are missing from it are new all the same.
+    default = time.time() if saved else None
+    seen = dict(saved)
     for file in files:
-        key, _ = saved.get(file.filename, ("", None))
-        if not key or (key != file.key and is_sha256(key) and is_sha256(file.key)):
-            default = time.time() if saved else None
+        saved_key, _ = saved.get(file.filename, ("", None))
+        is_replaced = saved_key != file.key and is_sha256(saved_key) and is_sha256(file.key)
+        if not saved_key or is_replaced:
             seen[file.filename] = file.key, arrivals.get(file.filename, default)
     if seen != saved:
         # On a full disk, the catalog's times still apply.

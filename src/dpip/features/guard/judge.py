@@ -169,6 +169,7 @@ class RulesJudge:
 
         If such a link is a lie, that costs uv another download and no more.
         """
+        # uv's note of a download is a file. Installed and unpacked packages are folders.
         is_note = not copy.tags and os.path.isfile(copy.place)  # noqa: PTH113 - never raises
         if not is_note or self._core.defaults.roots_with_files_at(location_of(copy.url)):
             return []

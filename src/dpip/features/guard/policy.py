@@ -177,7 +177,7 @@ class GuardPolicy:
         ]
 
     def add_quarantines_of_team(self, reported: Sequence[Quarantine]) -> None:
-        """Store the quarantines in a team's rules as the home's own, so that they outlast those."""
+        """Store the quarantines of a team as the home's own, so they stay after `dpip leave`."""
         self.quarantines.update(
             {
                 (each.source, each.project): partial(with_report_of_team, reported=each)
@@ -330,7 +330,10 @@ class Guard:
         return found
 
     async def check(self, key: str, filename: str, *, by_url: bool = False) -> Notice | None:
-        """Raise PackageBlocked if a file must not be served; else return its warning, if any."""
+        """Raise PackageBlocked if a file must not be served; else return its warning, if any.
+
+        `by_url` is explained at `ReleaseRules.guard_files`.
+        """
         await self.policy.wait_for_feeds()
         if (period := self.policy.period()) != self._checked_at:
             self._checked, self._checked_at = {}, period
@@ -352,7 +355,7 @@ class Guard:
     ) -> Notice | None:
         """Return why a file is blocked, or that it has vanished; under all names that it has.
 
-        `quarantine_of` takes the place of `QuarantineScope.of_file`.
+        `quarantine_of` finds the quarantine of a file. The default is `QuarantineScope.of_file`.
         """
         names: dict[tuple[str, str], tuple[str | None, str]] = {}
         sha256 = key

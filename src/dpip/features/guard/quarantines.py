@@ -8,6 +8,13 @@ name on PyPI.
 An extra index may be a stranger's, and can list any name, hash and URL. So none of these makes a
 file its own. Its quarantine applies to its page, to URLs below its own, and to its links elsewhere
 only for a command that uses the index.
+
+For example, PyPI and a company's index both have a project `lamp`. If PyPI quarantines it, the
+company's files still install, except for one that has the hash of a file of PyPI. If the company's
+index quarantines it, all of PyPI's files still install.
+
+A request for a URL is checked in two steps: `of_url` asks whose URL it is, and `of_file_at_url`
+then looks at the hash. A request for a hash has no URL, and is checked by `of_file`.
 """
 
 from __future__ import annotations
@@ -68,6 +75,8 @@ class QuarantineScope:
             return own
         if self._catalog.index_url not in {OWN_INDEX, *BY_URL}:
             return None
+        # All indexes share one store, so the file of an extra index can be requested here by its
+        # hash. That index's quarantine applies unless another index has the same file.
         for quarantine in self._quarantines.of_project(name):
             is_listed = quarantine.host and quarantine.has_listed(sha256=sha256)
             if (
@@ -116,7 +125,10 @@ class QuarantineScope:
         return quarantine if quarantine and self._source_of(name) == DEFAULT_SOURCE else None
 
     def _may_be_of(self, quarantine: Quarantine, url: str, indexes: Collection[str]) -> bool:
-        """Return whether a URL may have a file of the source that the owner has chosen."""
+        """Return whether a URL may have a file of the source that the owner has chosen.
+
+        Upstream may keep its files on any host. So every URL may, except those of extra indexes.
+        """
         if quarantine.has_listed(url_digest=location_digest(url)):
             return True
         known = (
@@ -128,6 +140,7 @@ class QuarantineScope:
     def _is_of_extra_index(
         self, quarantine: Quarantine, url: str, indexes: Collection[str]
     ) -> bool:
+        """Return whether a URL has a file of the extra index that has made a quarantine."""
         index, digest = quarantine.source.removesuffix(UNVERIFIED), location_digest(url)
         is_linked = index in indexes and quarantine.has_listed(url_digest=digest)
         if not (is_linked or _has_files_at(index, url, indexes)):
@@ -145,6 +158,7 @@ def _has_files_at(index: str, url: str, indexes: Collection[str]) -> bool:
     if (location := index_root(url.partition("#")[0].partition("?")[0])) is None:
         return False
     if origin(index) != origin(location):
+        # A host such as a CDN belongs to an index if the command uses it for no other one.
         return set(indexes) == {index}
     # Servers have the files of /team/simple/ at a place such as /team/packages/.
     return location.startswith(index.removesuffix("+simple/").removesuffix("simple/"))

@@ -251,6 +251,7 @@ class Watch:
                 for file in files
                 if self._guard.quarantines.of_file(name, file.filename, file.sha256)
             )
+            # A quarantine that has ended covers its `files`, and not the whole project.
             only_these = msgspec.structs.replace(rules.quarantine, files=files, ended_at=0.0)
             rules = replace(rules, quarantine=only_these)
         filenames = {version_of(name, file.filename): file.filename for file in files}

@@ -15,7 +15,6 @@ from functools import cache, cached_property, lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urljoin, urlsplit
 
-from msgspec import structs
 from msgspec.structs import replace
 
 from dpip.base.errors import DpipError
@@ -212,7 +211,7 @@ class StoredIndex:
         if record is None or record.source in {PRIVATE, TEAM}:
             return []
         return [
-            structs.replace(former_entry(self._catalog, file), yanked="deleted from its index")
+            replace(former_entry(self._catalog, file), yanked="deleted from its index")
             for file, was_listed in deleted_files(self._catalog, name)
             if was_listed and file.filename in self._kept and file.url.startswith("http")
         ]

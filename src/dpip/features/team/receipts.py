@@ -11,6 +11,10 @@ simply replace its rules: whatever the new ones lack, the owner has lifted on pu
 Receipts may arrive late and in any order, even from a former member who has kept old ones. So they
 also say what was lifted, and of two decisions about one subject the later one counts. There is one
 exception: no receipt makes a private name public.
+
+For example, the backup is from Monday. The owner blocks `lamp` on Tuesday, lifts the block on
+Wednesday, and restores the backup on Thursday. A receipt of Tuesday brings the block back, and one
+of Wednesday lifts it again. If Wednesday's arrives first, Tuesday's changes nothing.
 """
 
 from __future__ import annotations
@@ -123,7 +127,8 @@ def lost_routes(returned: Receipt, own: Receipt) -> dict[str, str]:
             continue
         is_public_here = source_of_pattern(own_routes, project_of(pattern)) == DEFAULT_SOURCE
         if pattern != project_of(pattern):
-            # It marks an extended project, which a private name cannot be.
+            # This is the route of the uploads of an extended project. Only a public project can be
+            # extended, so it is not needed if the name itself is private here.
             if is_public_here:
                 lost[pattern] = PRIVATE
         elif source_of_pattern(their_routes, pattern) == TEAM:
@@ -134,7 +139,7 @@ def lost_routes(returned: Receipt, own: Receipt) -> dict[str, str]:
 
 
 def newer_rulings(returned: Iterable[Ruling], own: Iterable[Ruling]) -> list[Ruling]:
-    """Return those `returned` rulings about whose subject `own` has only earlier ones, or none."""
+    """Return the `returned` rulings that are later than all `own` ones about the same subject."""
     latest = {_topic(ruling): ruling.at for ruling in sorted(own, key=lambda ruling: ruling.at)}
     return [ruling for ruling in returned if ruling.at > latest.get(_topic(ruling), 0.0)]
 
@@ -150,6 +155,7 @@ def is_more_private(pattern: str, own: Receipt, returned: Receipt) -> bool:
         is_private = source_of_pattern(Routes.from_patterns(routes), pattern) == TEAM
         return is_private, uploads_of(pattern) in routes
 
+    # As tuples, private is greater than extended, and extended is greater than public.
     return privacy(own.routes) > privacy(returned.routes)
 
 
@@ -157,12 +163,13 @@ def dropped(stored: TeamRules, serial: int, new: TeamRules) -> list[str]:
     """Return the private names and blocks of a member that new rules lack, and do not lift.
 
     A member checks this if the server does not vouch for the stored rules, which have the `serial`.
-    That happens if one of the two versions is from a dpip that made no receipts.
+    That happens if their receipt could not be returned, if one of the two versions is from a dpip
+    that made no receipts, and if the new rules come from the keeper of a shared home.
     """
     if stored.receipt is None and new.receipt is None:
         return []  # such a server cannot say what it has lifted
     later = (new.receipt and _unpack(new.receipt)) or Receipt(routes=new.routes)
-    # A serial is at least the time in milliseconds.
+    # The stored rules may have no receipt, but their serial is at least their time in milliseconds.
     routes = lost_routes(Receipt(issued_at=serial / 1000, routes=stored.routes), later)
     names = [project_of(pattern) for pattern, source in routes.items() if source == PRIVATE]
     blocked = {ruling.subject.key for ruling in new.rulings if ruling.action is Action.BLOCK}

@@ -68,7 +68,7 @@ PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.uploads, Home.state, 
 Keys and settings are in none of them, and tokens are deleted from the copy.
 """
 DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
-"""The folders whose files a backup can do without. So it can without any database but the state."""
+"""The folders in which an unreadable file does not stop a backup."""
 TRIES = 5
 
 

@@ -3,6 +3,12 @@
 An excerpt has the index's own entries for the releases of these files, and the rows that belong to
 them. Put into a new catalog, it is an expired page. The index is asked for the whole page at the
 next request, and files that it has deleted meanwhile get their tombstones in the usual way.
+
+For example, the excerpt for a pinned `lamp-2.0-py3-none-any.whl` has the page of `lamp` with only
+the files of version 2.0, their metadata, and what says whether they were deleted or needed a login.
+
+Excerpts are stored in `state.db`, so later releases have to read them. If a column in `_COLUMNS` or
+a field of `PageRecord` changes, `write_excerpts` must still accept the old ones.
 """
 
 from __future__ import annotations
@@ -35,7 +41,7 @@ if TYPE_CHECKING:
     """Takes a query on a catalog and its values, and returns the rows."""
 
 MAX_BYTES = 2**23
-"""Of the excerpts of one project. Its indexes decide how large pages and metadata are."""
+"""The limit for the excerpts of one project, so that a hostile index cannot fill `state.db`."""
 _Row = dict[str, Any]
 _COLUMNS = {
     "files": f"{page_rows.FILE_COLUMNS}, downloaded_from, sender",
@@ -57,7 +63,10 @@ class Excerpt(msgspec.Struct, frozen=True):
 
 
 def by_project(filenames: Iterable[str]) -> dict[str, set[str]]:
-    """Return file names by the projects under which the catalog may have them."""
+    """Return file names by the projects under which the catalog may have them.
+
+    Each is also under `LINKS`, the name of all pages of `--find-links`.
+    """
     projects: dict[str, set[str]] = {}
     for filename in filenames:
         for name in (project_from_filename(filename) or "", LINKS):
@@ -83,7 +92,9 @@ def read_excerpts(
         for url in indexes
         if (excerpt := _read_excerpt(read, url, name, filenames))
     )
-    chosen, size = [], 0
+    # The smallest come first, so that one huge page does not crowd out the other indexes.
+    chosen = []
+    size = 0
     for data in sorted(encoded, key=len):
         size += len(data)
         if size <= MAX_BYTES:
@@ -94,6 +105,8 @@ def read_excerpts(
 def _read_excerpt(
     read: Read, index_url: str, name: str, filenames: Collection[str]
 ) -> Excerpt | None:
+    """Return the excerpt of one index, or None if nothing of it has to be kept."""
+
     def select(table: str, where: str, *values: str) -> list[_Row]:
         rows = read(f"SELECT {_COLUMNS[table]} FROM {table} {where}", *values)
         return [dict(zip(_COLUMNS[table].split(", "), row, strict=True)) for row in rows]
@@ -121,21 +134,28 @@ def _read_excerpt(
     project, value = _shortened(stored[0][0] if stored else b"", name, is_wanted)
     keys = {row[column] for row in rows["files"] for column in ("key", "sha256") if row[column]}
     keys.update(file_keys(project.files))
-    marks = {mark for key in keys for mark in (entry_mark(index_url, key), vouched_mark(key))}
-    for url in {row["url"] for row in rows["files"]}.union(file.url for file in project.files):
-        if path := DigestPath.of(url):
-            marks.add(path.key)
-        with contextlib.suppress(ValueError):
-            marks.update(marks_of_url(url) if index_url in BY_URL else ())
+    urls = {row["url"] for row in rows["files"]}.union(file.url for file in project.files)
     rows["metadata"] = select_each("metadata", "WHERE key=? AND index_url=?", keys, index_url)
     rows["archives"] = select_each("archives", "WHERE sha256=?", keys)
-    rows["marks"] = select_each("marks", "WHERE key=?", marks)
+    rows["marks"] = select_each("marks", "WHERE key=?", _marks_of(index_url, keys, urls))
     expired = record and record._replace(confirmed_at=0.0, etag=None, last_modified=None)
     return Excerpt(index_url, expired._asdict() if expired else None, value, rows)
 
 
+def _marks_of(index_url: str, keys: Iterable[str], urls: Iterable[str]) -> set[str]:
+    """Return the keys of all marks that the catalog may have about some files and their URLs."""
+    marks = {mark for key in keys for mark in (entry_mark(index_url, key), vouched_mark(key))}
+    for url in urls:
+        if path := DigestPath.of(url):
+            marks.add(path.key)
+        if index_url in BY_URL:
+            with contextlib.suppress(ValueError):
+                marks.update(marks_of_url(url))
+    return marks
+
+
 def _shortened(value: bytes, name: str, is_wanted: Callable[[str], bool]) -> tuple[Project, bytes]:
-    """Return a stored page with only some files, and its value; that is empty without a page."""
+    """Return a stored page with only the wanted files: decoded, and as the catalog stores it."""
     if (whole := project_in(value, name)) is None:
         return Project(name), b""
     project = with_files(whole, (f for f in whole.files if f.url and is_wanted(f.filename)))
@@ -148,7 +168,10 @@ def _shortened(value: bytes, name: str, is_wanted: Callable[[str], bool]) -> tup
 
 
 def write_excerpts(connection: sqlite3.Connection, name: str, encoded: bytes) -> None:
-    """Add what a catalog lacks of the result of `read_excerpts`, in a transaction of its writer."""
+    """Put the result of `read_excerpts` into a catalog, in a transaction of its writer.
+
+    Rows and pages that the catalog has already are not replaced, because they may be newer.
+    """
     for excerpt in msgspec.msgpack.decode(encoded, type=list[Excerpt]):
         for table, names in _COLUMNS.items():
             values = ", ".join(f":{column}" for column in names.split(", "))

@@ -131,7 +131,7 @@ def keep_entries(connection: sqlite3.Connection, index_url: str, files: Iterable
 
 
 def note_quarantine(connection: sqlite3.Connection, page: tuple[str, str], reason: str) -> None:
-    """Extend the quarantine of a project to its deleted files.
+    """Mark the deleted files of a project in quarantine, so that no pin lists them again.
 
     An attacker may delete a release before it is noticed, and the index the project afterwards.
     """
