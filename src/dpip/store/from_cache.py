@@ -109,7 +109,7 @@ def _reading(path: Path) -> Iterator[Read]:
     except sqlite3.Error:
         yield lambda *_: []
         return
-    errors = set()
+    errors: set[str] = set()
 
     def read(query: str, *values: object) -> list[Any]:
         try:

@@ -168,6 +168,7 @@ async def test_a_guest_takes_the_keepers_rules_only_if_they_lack_nothing(office:
     assert blocks(guest.node) == blocks(keeper.node) == {"demo==1.1", "later", "last"}
 
 
+@pytest.mark.full
 @in_office()
 async def test_the_quarantines_of_a_large_mirror_do_not_crowd_out_a_receipt(office: Office) -> None:
     def files() -> tuple[QuarantinedFile, ...]:
