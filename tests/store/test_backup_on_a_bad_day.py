@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import lzma
 import os
 import shutil
 import subprocess
@@ -277,3 +278,13 @@ def test_restore_into_a_mount_point(
     restore(nightly, disk)
     assert file_of(disk, ACME).read_bytes() == ACME.content
     assert files.is_private(disk)
+
+
+@pytest.mark.parametrize("compress", [gzip.compress, lzma.compress])
+def test_a_damaged_compressed_backup_is_refused_and_can_be_replaced(
+    home: Path, nightly: Path, compress: Callable[[bytes], bytes]
+) -> None:
+    nightly.write_bytes(compress(nightly.read_bytes()))
+    flip_a_bit(nightly, -100)
+    assert_refused(nightly)
+    backup(home, nightly)

@@ -13,7 +13,6 @@ from __future__ import annotations
 import hashlib
 import io
 import tarfile
-import zlib
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
@@ -133,8 +132,14 @@ class _WatchedFile(io.BufferedReader):
 @contextmanager
 def open_backup(path: Path, progress: ShowProgress = lambda *_: None) -> Iterator[tarfile.TarFile]:
     """Open a backup, which may be compressed. Raises OSError, EOFError and TarError."""
-    with _WatchedFile(path, progress) as file, tarfile.open(fileobj=file) as archive:
-        yield archive
+    try:
+        with _WatchedFile(path, progress) as file, tarfile.open(fileobj=file) as archive:
+            yield archive
+    except Exception as error:
+        # tarfile passes these on. They are not imported, because Python may lack their modules.
+        if type(error).__module__ in {"zlib", "_lzma", "compression.zstd"}:
+            raise tarfile.ReadError(str(error)) from None
+        raise
 
 
 def files_in(archive: tarfile.TarFile) -> Iterator[tuple[str, tarfile.TarInfo]]:
@@ -153,7 +158,7 @@ def verify(path: Path, progress: ShowProgress = lambda *_: None) -> Manifest:
     try:
         with open_backup(path, progress) as archive:
             return _verify(archive)
-    except (tarfile.TarError, zlib.error, EOFError, OSError, OverflowError, ValueError) as error:
+    except (tarfile.TarError, EOFError, OSError, OverflowError, ValueError) as error:
         # tarfile appends the errors of all formats that it tried, one per line.
         reason = str(error).partition(":\n")[0]
         raise BackupDamaged(f"{path} is damaged, or is not a backup: {reason}") from None

@@ -18,7 +18,6 @@ import os
 import sqlite3
 import tarfile
 import tempfile
-import zlib
 from contextlib import ExitStack, closing, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -177,7 +176,7 @@ def _irreplaceable_in(earlier: Path) -> tuple[list[UploadRecord], bytes]:
         copy = Home(Path(folder))
         wanted = {Home.state.as_posix(), Home.node_key.as_posix()}
         # It may be any other file that the user wants to overwrite.
-        with suppress(tarfile.TarError, zlib.error, EOFError, OSError), open_backup(earlier) as tar:
+        with suppress(tarfile.TarError, EOFError, OSError), open_backup(earlier) as tar:
             unpack_tar(tar, copy.root, (each for name, each in files_in(tar) if name in wanted))
         try:
             return _uploads_in(copy.state), _key_of(copy)
