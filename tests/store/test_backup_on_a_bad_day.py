@@ -189,6 +189,38 @@ def test_a_backup_outlasts_a_deletion_and_a_collection(home: Path, nightly: Path
     assert not restore(nightly, home.parent / "again").manifest.lost_uploads
 
 
+@pytest.mark.parametrize(
+    ("change", "undo"),
+    [
+        ("block corp --why broken", "block --undo corp"),
+        ("private token add corp", "private token remove corp"),
+        ("rules route set corp-* private", "rules route remove corp-*"),
+    ],
+)
+def test_a_recovered_home_does_not_replace_a_backup_that_has_more(
+    home: Path, nightly: Path, change: str, undo: str
+) -> None:
+    assert dpip(*change.split()).returncode == 0
+    backup(home, nightly)
+    recovered = shutil.copytree(home, home.with_name("recovered"))
+    (recovered / "state.db").unlink()
+    assert dpip("node", "recover", "--home", str(recovered)).returncode == 0
+    with pytest.raises(BackupWouldLoseData, match=r"it has [a-z ]+ corp"):
+        backup(recovered, nightly)
+
+    assert dpip(*undo.split()).returncode == 0
+    backup(home, nightly)
+
+
+def test_the_last_copy_of_a_publishing_key_is_not_replaced(home: Path, nightly: Path) -> None:
+    (home / "keys").mkdir()
+    (home / "keys" / "self.pem").write_text("the key that followers know")
+    backup(home, nightly)
+    shutil.rmtree(home / "keys")
+    with pytest.raises(BackupWouldLoseData, match=r"keys/self\.pem"):
+        backup(home, nightly)
+
+
 # Restoring
 
 

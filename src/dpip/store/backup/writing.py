@@ -18,7 +18,7 @@ import os
 import sqlite3
 import tarfile
 import tempfile
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
@@ -70,12 +70,47 @@ DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard,
 """The folders whose files a backup can do without. So it can without any database but the state."""
 TRIES = 5
 
+_UPLOADS = (
+    "the upload",
+    "SELECT sha256, filename FROM uploads WHERE deleted=0",
+    "SELECT sha256 FROM uploads",
+)
+"""A description, a query for the keys and names in a backup, and one for the keys a home knows."""
+_DECISIONS = (
+    (
+        "a rule about",
+        "SELECT topic, substr(topic, instr(topic, ' False ') + 7) FROM rulings",
+        "SELECT topic FROM rulings",
+    ),
+    # Before format 4, a token or a route was removed without an entry in the log.
+    (
+        "the token",
+        "SELECT id, name FROM tokens, pragma_user_version WHERE user_version>3",
+        "SELECT id FROM tokens UNION SELECT subject FROM owner_log",
+    ),
+    (
+        "the route for",
+        (
+            "SELECT pattern, pattern FROM routes, pragma_user_version WHERE user_version>3"
+            # The marks of extended projects are no names, and the log does not have them.
+            " AND pattern NOT GLOB '*[^a-z0-9*-]*'"
+        ),
+        (
+            "SELECT pattern FROM routes UNION SELECT subject FROM owner_log"
+            " UNION SELECT project FROM uploads"
+        ),
+    ),
+)
+"""Like `_UPLOADS`."""
+
 
 class BackupWouldLoseData(BackupFailed):
     """An earlier backup is not replaced, because it may have what the home has lost."""
 
     slug = "backup-would-lose-data"
-    default_hint = "keep that file, and write the backup to a new one"
+    default_hint = (
+        "restore that backup; or, if the home is as you want it, rename the file and back up again"
+    )
 
 
 class _HomeChanged(Exception):
@@ -139,12 +174,10 @@ def _check(
     Raises BackupWouldLoseData if `target` must not be replaced, and the errors of `State`.
     """
     lost: list[LostUpload] = []
-    ever_uploaded: set[str] = set()
     if home.has_state():
         with closing(State(home.root)) as state:
             result = check_home(state, open_uploads(home.root), progress=progress)
             lost = result.lost + result.unchecked
-            ever_uploaded = state.uploaded_hashes()
     # An empty file, such as one from mktemp, counts as a new one.
     if output.is_stream(target) or not target.exists() or not target.stat().st_size:
         return lost
@@ -155,38 +188,53 @@ def _check(
             hint="`dpip store verify` lists them, and says how to repair the home; until then,"
             " write backups to new files",
         )
-    # After the loss of a disk, a node starts with a new home, in which nothing is damaged.
-    earlier_uploads, earlier_key = _irreplaceable_in(target)
-    if unknown := [each for each in earlier_uploads if each.sha256 not in ever_uploaded]:
+    with _unpacked_state_and_keys(target) as earlier:
+        lacking = next(_only_in(earlier, home, packages_only=packages_only), None)
+    if lacking:
         raise BackupWouldLoseData(
-            f"{target} is not replaced, because it has {counted(len(unknown), 'upload')} that this"
-            f" home does not know, such as {unknown[0].filename}"
-        )
-    if earlier_key and (packages_only or earlier_key != _key_of(home)):
-        raise BackupWouldLoseData(
-            f"{target} is not replaced, because it has the key of a node, which the new backup"
-            " would lack"
+            f"{target} is not replaced, because it has {lacking}, which the new backup would lack"
         )
     return lost
 
 
-def _irreplaceable_in(earlier: Path) -> tuple[list[UploadRecord], bytes]:
-    """Return the uploads and the node's key in an earlier backup, as far as it can be read."""
+@contextmanager
+def _unpacked_state_and_keys(earlier: Path) -> Iterator[Home]:
+    """Yield a temporary home with those parts of an earlier backup, as far as it can be read."""
+    wanted = (Home.state, Home.node_key, Home.keys)
     with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
-        copy = Home(Path(folder))
-        wanted = {Home.state.as_posix(), Home.node_key.as_posix()}
-        # It may be any other file that the user wants to overwrite.
-        with suppress(tarfile.TarError, EOFError, OSError), open_backup(earlier) as tar:
-            unpack_tar(tar, copy.root, (each for name, each in files_in(tar) if name in wanted))
         try:
-            return _uploads_in(copy.state), _key_of(copy)
-        except sqlite3.Error:
-            return [], _key_of(copy)
+            with open_backup(earlier) as tar:
+                members = (each for name, each in files_in(tar) if _is_below(name, wanted))
+                unpack_tar(tar, Path(folder), members)
+        except (tarfile.TarError, EOFError, OSError) as error:
+            # It may be any other file that the user wants to overwrite.
+            output.raise_if_full(folder, error)
+        yield Home(Path(folder))
 
 
-def _key_of(home: Home) -> bytes:
+def _only_in(earlier: Home, home: Home, *, packages_only: bool) -> Iterator[str]:
+    """Describe what an earlier backup has, and the home has neither kept nor removed on purpose.
+
+    Nothing is damaged in such a home. It is new, was recovered, or is from a still older backup.
+    """
+    for description, in_backup, in_home in [_UPLOADS] if packages_only else [_UPLOADS, *_DECISIONS]:
+        known = set()
+        if home.has_state():
+            with closing(State(home.root)) as state:
+                known = {key for (key,) in state.read(in_home)}
+        with suppress(sqlite3.Error), closing(sqlite3.connect(earlier.state)) as database:
+            for key, name in database.execute(in_backup):
+                if key not in known:
+                    yield f"{description} {name}"
+    for path in (earlier.node_key, *earlier.keys.glob("*.pem")):
+        name = path.relative_to(earlier.root)
+        if (key := _read_key(path)) and (packages_only or key != _read_key(home.root / name)):
+            yield f"the key {name.as_posix()}"
+
+
+def _read_key(path: Path) -> bytes:
     try:
-        return home.node_key.read_bytes()
+        return path.read_bytes()
     except OSError:
         return b""
 
