@@ -221,6 +221,22 @@ def test_the_last_copy_of_a_publishing_key_is_not_replaced(home: Path, nightly: 
         backup(home, nightly)
 
 
+@pytest.mark.process
+@pytest.mark.skipif(sys.platform != "linux", reason="mounts a disk")
+def test_a_full_disk_does_not_destroy_a_backup_that_is_mounted_as_a_file(
+    request: pytest.FixtureRequest, tmp_path: Path, home: Path, nightly: Path
+) -> None:
+    if not in_own_mounts(request):
+        return
+    good = nightly.read_bytes()
+    outside = shutil.copy(nightly, small_disk(tmp_path / "disk", len(good) + 50_000))
+    subprocess.run(["mount", "--bind", outside, nightly], check=True)
+    (home / "config.toml").write_text("#" * 500_000)
+    with pytest.raises(DiskFull):
+        backup(home, nightly)
+    assert nightly.read_bytes() == good
+
+
 # Restoring
 
 

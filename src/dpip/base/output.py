@@ -188,10 +188,7 @@ class OutputFile:
             self._verify(self._temporary)
         if not (self._can_rename and self._rename()):
             self._adjust_mode()
-            with open(self._temporary, "rb") as source, _existing(self._place) as target:
-                while piece := source.read(1 << 20):
-                    target.write(piece)
-                _complete(target)
+            _overwrite(self._place, self._temporary)
         try:
             files.sync_folder(os.path.dirname(self._place))
         except OSError:
@@ -303,6 +300,31 @@ def _existing(place: str) -> "BinaryIO":
     """Open an existing file without truncating it, which happens when it is complete."""
     flags = os.O_CREAT | os.O_TRUNC
     return open(place, "wb", opener=lambda name, given: os.open(name, given & ~flags))
+
+
+def _overwrite(place: str, new: str) -> None:
+    """Copy a file into an existing one. A full disk or Ctrl-C does not leave half of each."""
+
+    def copy_from(offset: int) -> None:
+        with open(new, "rb") as source, _existing(place) as target:
+            source.seek(offset)
+            target.seek(offset)
+            while piece := source.read(1 << 20):
+                target.write(piece)
+            _complete(target)
+
+    # The part that needs more space comes first, because it can be taken back.
+    old_size = os.path.getsize(place)
+    try:
+        copy_from(old_size)
+    except BaseException:
+        os.truncate(place, old_size)
+        raise
+    try:
+        copy_from(0)
+    except KeyboardInterrupt:
+        copy_from(0)
+        raise
 
 
 def _complete(file: "BinaryIO") -> None:
