@@ -237,6 +237,19 @@ def test_a_full_disk_does_not_destroy_a_backup_that_is_mounted_as_a_file(
     assert nightly.read_bytes() == good
 
 
+@pytest.mark.process
+def test_a_terminated_backup_leaves_no_temporary_file(home: Path, nightly: Path) -> None:
+    program = (
+        "import argparse, pathlib, signal, sys; from dpip.cli.commands.node import backup\n"
+        "home, file = map(pathlib.Path, sys.argv[1:])\n"
+        "backup.Progress.show = lambda *a: 'verifying' in a and signal.raise_signal(15)\n"
+        "backup.run_backup(home, argparse.Namespace(file=file, packages_only=False))"
+    )
+    command = [sys.executable, "-c", program, str(home), str(nightly)]
+    assert b"KeyboardInterrupt" in subprocess.run(command, check=False, capture_output=True).stderr
+    assert not list(nightly.parent.glob(".dpip-*"))
+
+
 # Restoring
 
 
