@@ -13,19 +13,24 @@ if TYPE_CHECKING:
 
     from dpip.store.state import State
 
+MEMBERS_MARK = "members"
+"""The mark in the catalog under which a team's server keeps the list of its members."""
 WAITING = "this node has gone back to an earlier state, and sends its team no rules"
 RESUME_HINT = "see what it has lost with `dpip team`, and then run `dpip team resume`"
 
 
-def note_restore(state: State, backup_created: datetime | None) -> bool:
+def note_restore(
+    state: State, backup_created: datetime | None, *, had_members: bool = False
+) -> bool:
     """Record that a state was restored or recovered. Call it while no node runs.
 
     Returns whether the home is a team's server, which now waits for its owner. The caller should
-    then print `WAITING` and `RESUME_HINT`. Raises the errors of `State`.
+    then print `WAITING` and `RESUME_HINT`. Pass `had_members` if that is known from
+    elsewhere, because a recovered state may have no trace of them. Raises the errors of `State`.
     """
     # A backup that was made with --packages-only has no tokens, and so no members.
     has_sent_rules = bool(state.read("SELECT 1 FROM own_rules, tokens LIMIT 1"))
-    is_server = has_sent_rules or state.has_invitations()
+    is_server = had_members or has_sent_rules or state.has_invitations()
     state.write(
         "UPDATE team_recovery SET is_waiting=?, backup_created=?",
         int(is_server),

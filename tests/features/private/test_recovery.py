@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from tests.store.homes import ACME, LAMP, add_uploads, erase_page_with
 
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.private.recovery import recover
+from dpip.features.team.members import Members
 from dpip.store.databases import Databases
 from dpip.store.routing_table import routes_at
 from dpip.store.state import StateLost
@@ -89,3 +91,14 @@ def test_an_interrupted_recovery_leaves_the_home_refused(home: Path) -> None:
         routes_at(home)
     assert recover(home, "alice") is not None
     assert routes_at(home).source_of("acme") == "private"
+
+
+@pytest.mark.parametrize("has_members", [True, False])
+def test_a_server_waits_even_if_no_invitation_is_left(home: Path, has_members: bool) -> None:
+    with Databases(home) as databases:
+        members = Members(databases.catalog, asyncio.Event())
+        if has_members:
+            members.wanted_from("alice, laptop")
+        asyncio.run(members.save())
+    (home / "state.db").unlink()
+    assert ("dpip team resume" in dpip("node", "recover").stderr) == has_members

@@ -33,7 +33,7 @@ from dpip.store.content_store import ipfs_errors, open_uploads
 from dpip.store.from_cache import copy_quarantines
 from dpip.store.home_check import check_home
 from dpip.store.owner_log import Step
-from dpip.store.restores import note_restore
+from dpip.store.restores import MEMBERS_MARK, note_restore
 from dpip.store.state import State, StateLost
 from dpip.store.state_schema import FORMAT
 
@@ -110,6 +110,9 @@ def _fill(
         sources = _sources_of_pages(catalog)
         # Pages come first, because they also say when a file was uploaded, and if it is yanked.
         on_pages = list(_files_on_pages(catalog, sources))
+        had_members = False
+        with suppress(DpipError):
+            had_members = catalog.get_mark(MEMBERS_MARK) is not None
     for page, file in on_pages:
         private.relist(page, file, user)
     known = state.uploaded_hashes()
@@ -125,7 +128,7 @@ def _fill(
         routes=len(state.routes()),
         rulings=state.read("SELECT count(DISTINCT topic) FROM rulings")[0][0],
         lost_uploads=lost,
-        team_waits=note_restore(state, None),
+        team_waits=note_restore(state, None, had_members=had_members),
     )
 
 

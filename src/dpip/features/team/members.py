@@ -18,6 +18,7 @@ from dpip.base.errors import DpipError
 from dpip.features.guard.rules import DAY, moment
 from dpip.features.team.membership import INTERVAL
 from dpip.features.team.protocol import HOLD, MemberReport
+from dpip.store.restores import MEMBERS_MARK
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,7 +31,6 @@ MAX_MACHINES = 500
 MAX_AGE = 30 * DAY
 """Seconds after which a silent member is forgotten: at the next start, or to make room."""
 SAVE_INTERVAL = 60.0
-_MARK = "members"
 PATIENCE = INTERVAL + 10
 """Seconds in which a member that is connected asks for the rules."""
 CHECK_INTERVAL = 0.1
@@ -71,7 +71,7 @@ class Members:
         """The number of members in `await_change`."""
         self._is_saved = True
         with contextlib.suppress(DpipError, msgspec.DecodeError):
-            kept = catalog.get_mark(_MARK) or "{}"
+            kept = catalog.get_mark(MEMBERS_MARK) or "{}"
             self._seen = _recent(msgspec.json.decode(kept, type=dict[str, Contact]))
 
     async def save(self) -> None:
@@ -80,7 +80,7 @@ class Members:
             self._is_saved = True
             text = msgspec.json.encode(self._seen).decode()
             with contextlib.suppress(DpipError):  # as on a full disk; the next question tries again
-                await asyncio.wrap_future(self._catalog.set_mark(_MARK, text))
+                await asyncio.wrap_future(self._catalog.set_mark(MEMBERS_MARK, text))
 
     def note(self, member: str, serial: int | None, report: MemberReport | None) -> None:
         """Keep what a listed member says about itself. Without a report, its last one stays."""
