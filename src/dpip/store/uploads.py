@@ -72,6 +72,13 @@ class UploadStore:
         """Iterate over the stored files, whether or not `state.db` lists them."""
         return iter(self._uploads)
 
+    def unlisted(self, state: State) -> list[StoredArchive]:
+        """Return the stored files that `state` does not know, not even as deleted."""
+        # In this order, an upload that finishes meanwhile is not among them.
+        files = list(self)
+        known = state.uploaded_hashes()
+        return [file for file in files if file.sha256 not in known]
+
     @contextmanager
     def adding(self, state: State, files: Sequence[NewFile]) -> Iterator[None]:
         """Store files durably, for a block that lists them in `state`.

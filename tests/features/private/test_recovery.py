@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import urlopen
 
 import pytest
 from tests.contract.make_home import fetch
@@ -102,3 +104,20 @@ def test_a_server_waits_even_if_no_invitation_is_left(home: Path, has_members: b
         asyncio.run(members.save())
     (home / "state.db").unlink()
     assert ("dpip team resume" in dpip("node", "recover").stderr) == has_members
+
+
+@pytest.mark.process
+def test_an_older_state_does_not_make_the_name_of_a_newer_upload_public(home: Path) -> None:
+    older = (home / "state.db").read_bytes()
+    tool = wheel("tool", "1.0")
+    add_uploads(home, tool)
+    (home / "state.db").write_bytes(older)
+    with FixtureIndex() as index:
+        index.add("tool", wheel("tool", "99.0"))
+        with node(home, "--index-url", index.url) as running:
+            with pytest.raises(HTTPError, match="404") as refusal:
+                urlopen(f"{running.url}/simple/tool/")
+            refusal.value.close()
+            assert upload(running, token(running), tool)[0] == 200
+            assert fetch(running.url, "tool") == tool.content
+        assert not index.count("/simple/tool")

@@ -10,10 +10,12 @@ refused as it was, and can simply be repeated.
 
 from __future__ import annotations
 
+import logging
 import shutil
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
@@ -43,6 +45,8 @@ if TYPE_CHECKING:
 
     from dpip.store.state import LostUpload
     from dpip.store.uploads import UploadStore
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +86,28 @@ def recover(
     return recovered
 
 
+def reserve_unlisted_names(state: State, store: UploadStore) -> bool:
+    """Keep the names of uploaded files private that the state does not know. Return if any changed.
+
+    Such files are left if an older `state.db` was put into the home. They are not listed again,
+    because an interrupted import leaves some too. Raises the errors of `State`.
+    """
+    names = {project_from_filename(file.filename): file.modified for file in store.unlisted(state)}
+    if not names:
+        return False
+    routes = Routes.from_patterns(state.routing_table())
+    made_public = {entry.subject: entry.at for entry in state.logged(*owner_log.MAKING_PUBLIC)}
+    has_changed = False
+    for name, uploaded_at in names.items():
+        if not name or routes.extends(name) or made_public.get(name, 0.0) > uploaded_at:
+            continue
+        if routes.source_of(name) == DEFAULT_SOURCE:
+            log.warning("%s stays private: it has uploads that state.db does not list", name)
+            state.even_if_full(partial(state.set_route, name, PRIVATE, "an unlisted upload"))
+            has_changed = True
+    return has_changed
+
+
 def _is_intact(home: Home) -> bool:
     try:
         with closing(State(home.root)) as state:
@@ -115,10 +141,8 @@ def _fill(
             had_members = catalog.get_mark(MEMBERS_MARK) is not None
     for page, file in on_pages:
         private.relist(page, file, user)
-    known = state.uploaded_hashes()
-    for page, file in _stored_files(store):
-        if file.sha256 not in known:
-            private.relist(page, file, user)
+    for page, file in _unlisted_files(state, store):
+        private.relist(page, file, user)
     _recover_routes(state, sources)
     lost = check_home(state, store, progress=progress).lost
     _read_metadata(private, store, {loss.sha256 for loss in lost})
@@ -148,9 +172,9 @@ def _files_on_pages(catalog: Catalog, sources: dict[str, str]) -> Iterator[tuple
                 yield from ((page, file) for file in project.files)
 
 
-def _stored_files(store: UploadStore) -> Iterator[tuple[str, File]]:
-    """Yield each file among the uploads with its project. Only an accepted upload gets there."""
-    for stored in store:
+def _unlisted_files(state: State, store: UploadStore) -> Iterator[tuple[str, File]]:
+    """Yield each uploaded file that the state does not know, with its project."""
+    for stored in store.unlisted(state):
         if project := project_from_filename(stored.filename):
             uploaded = format_time(datetime.fromtimestamp(stored.modified, UTC))
             hashes = {"sha256": stored.sha256}

@@ -13,6 +13,7 @@ from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.features.private import changes
 from dpip.features.private.packages import ImportedFile, PrivatePackages, PrivatePages
 from dpip.features.private.public_names import has_project, listed_by
+from dpip.features.private.recovery import reserve_unlisted_names
 from dpip.features.private.uploads import PrivateUploads
 from dpip.node.access.policy import Access, Route
 from dpip.node.index import NamedSource
@@ -41,6 +42,8 @@ class PrivateService(Service):
 
     def __init__(self, core: NodeCore) -> None:
         self._core = core
+        if reserve_unlisted_names(core.stored.state, core.stored.uploads):
+            core.index.routes.reload()
         self.packages = PrivatePackages(core.stored.state)
         self.uploads = PrivateUploads(core, self.packages)
         self.source = NamedSource(PRIVATE, PrivatePages(self.packages), POLICY)
