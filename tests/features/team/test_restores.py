@@ -23,7 +23,14 @@ from dpip.features.guard.store import team_rules
 from dpip.features.guard.team_rules import SignedReceipt, encode_rules
 from dpip.features.team import receipts, recovery
 from dpip.features.team.client import TeamClient, TeamError
-from dpip.features.team.protocol import Answer, AskRules, Question, ReceiptWanted, ReturnReceipt
+from dpip.features.team.protocol import (
+    Answer,
+    AskRules,
+    Question,
+    ReceiptWanted,
+    ReturnReceipt,
+    RulesAnswer,
+)
 from dpip.features.team.receipts import Receipt, lost_routes
 from dpip.home import Home
 from dpip.settings import Settings
@@ -354,3 +361,18 @@ def test_the_owner_sees_what_was_lost_and_a_revoked_token_stays_revoked(tmp_path
         rules = team_rules(databases.state)
     assert rules.cooldown == 3 * 86400
     assert {str(ruling.subject) for ruling in rules.rulings} == {"six==1.16.0", "idna"}
+
+
+@in_office()
+async def test_an_old_member_gets_rules_after_an_old_node_ran_on_the_migrated_state(
+    office: Office,
+) -> None:
+    alice = await office.member()
+    assert await alice.problem() is None
+    serial = alice.node.features.guard.policy.team_serial
+    # The migration has seen only an earlier serial, and the old node does not know this table.
+    office.server.stored.state.write("DELETE FROM known_serials")
+    office.server.stored.state.write("INSERT INTO known_serials VALUES (1, 0)")
+    await go_back(office, save(office), is_noted=False)
+    await office.rule(Action.BLOCK, "later")
+    assert isinstance(await ask(office, alice, AskRules(serial)), RulesAnswer)
