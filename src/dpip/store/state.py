@@ -48,8 +48,8 @@ class StateLost(DpipError):
     slug = "state-lost"
     exit_code = 3
     default_hint = (
-        "move the home away, and restore a backup with `dpip node restore FILE`; without a backup,"
-        " keep what is left with `dpip node recover`"
+        "stop the node, move the home away, and restore a backup with `dpip node restore FILE`;"
+        " without a backup, keep what is left with `dpip node recover`"
     )
 
 

@@ -56,7 +56,8 @@ def run(args: argparse.Namespace) -> int:
     team = msgspec.convert(answer, TeamOverview)
     lines = team_lines(team.member_of) if team.member_of else []
     if team.recovery:
-        lines += [*attention_lines(answer), *team.recovery.details(), ""]
+        hint = "check this list, and then run `dpip team resume`"
+        lines += [*attention_lines(answer, hint), *team.recovery.details(), ""]
     if team.members:
         lines.append(f"members: {about_members(team.members)}")
     elif not team.member_of:

@@ -102,14 +102,14 @@ def examine_team(settings: Settings) -> DoctorReport:
     return DoctorReport(facts, status_lines(facts), failed=has_failed)
 
 
-def attention_lines(facts: dict[str, Any]) -> list[str]:
+def attention_lines(facts: dict[str, Any], resume_hint: str = RESUME_HINT) -> list[str]:
     """Return the lines about the facts of `recovery.attention`; none if nothing was lost."""
     lines = []
     if facts.get("lacks_team_setting"):
         lines += [f"team: {SETTING_LOST}", f"  hint: {SETTING_LOST_HINT}"]
     if recovery := facts.get("recovery"):
         message = WAITING if recovery["is_waiting"] else "a member has returned more lost rules"
-        lines += [f"restored: {message}", f"  hint: {RESUME_HINT}"]
+        lines += [f"restored: {message}", f"  hint: {resume_hint}"]
     return lines
 
 

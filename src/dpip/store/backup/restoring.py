@@ -42,7 +42,9 @@ class HomeNotEmpty(DpipError):
     """A backup can only be restored into an empty home, so that nothing is overwritten."""
 
     slug = "home-not-empty"
-    default_hint = "choose another directory with --home, or move this one away"
+    default_hint = (
+        "choose another directory with --home, or run `dpip node stop` and move these files away"
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,8 +64,11 @@ def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) 
     Raises HomeNotEmpty, BackupDamaged, BackupFailed, DatabaseTooNew, DiskFull and HomeNotWritable.
     Nothing has changed then.
     """
-    if not source.is_file():
+    if not source.exists():
         raise BackupFailed(f"file not found: {source}")
+    if not source.is_file():
+        hint = "name the tar file itself; it is read twice, so it cannot come from a pipe"
+        raise BackupFailed(f"{source} is not a regular file", hint=hint)
     with disk_errors(home):
         _require_empty(Home(home))
         manifest = verify(source, lambda total, done, _: progress(total, done, "verifying"))
