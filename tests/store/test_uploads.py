@@ -166,3 +166,11 @@ def test_uploads_in_a_bucket_are_kept_apart_and_backed_up(tmp_path: Path, home: 
         assert dpip("node", "restore", backup).returncode == 0
         with node(home, "--offline") as running:
             assert fetch(running.url, "acme") == newer.content
+
+
+@pytest.mark.process
+def test_a_resolve_does_not_pass_over_a_lost_wheel(home: Path) -> None:
+    newer = wheel("acme", "2.0")
+    file_of(add_uploads(home, newer), newer).unlink()
+    with node(home, "--offline") as running:
+        assert "acme==2.0" in dpip("resolve", "acme", "-i", f"{running.url}/simple/").stdout

@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING
 from starlette.responses import Response
 
 from dpip.base.handlers.requests import header
+from dpip.base.handlers.responses import uncached
 from dpip.cache.files.hits import counting_hits
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_login
+from dpip.simple.repository import UploadLost
 from dpip.simple.server import FileServer, locks_all_files, provenance_of_download
 
 if TYPE_CHECKING:
@@ -64,7 +66,14 @@ class PackageHandlers:
 
         async def answer(request: Request, file: RequestedFile) -> Response:
             if self.core.index.private_files.is_private(file.key):
-                await self.core.losses.require_intact(file.key)
+                try:
+                    await self.core.losses.require_intact(file.key)
+                except UploadLost:
+                    # Without the metadata, a resolver may choose an older release in silence.
+                    read = self.core.stored.state.metadata_of_wheel
+                    if file.is_metadata and (metadata := await asyncio.to_thread(read, file.key)):
+                        return uncached(metadata, "application/octet-stream")
+                    raise
             # `Cache-Control: only-if-cached` gets a stored file, or 504 (RFC 9111, 5.2.1.7).
             if file.only_stored and not await asyncio.to_thread(self._is_stored, file):
                 return Response(None, 504)

@@ -280,6 +280,11 @@ class State:
             rows = self.read(f"{LISTED_UPLOADS} AND sha256=?", sha256)
         return [UploadRecord(*row) for row in rows]
 
+    def metadata_of_wheel(self, sha256: str) -> bytes:
+        """Return the METADATA file of an uploaded wheel; empty if it is not known."""
+        rows = self.read("SELECT metadata FROM uploads WHERE sha256=? AND is_wheel=1", sha256)
+        return bytes(rows[0][0]) if rows else b""
+
     def lost_uploads(self) -> list[LostUpload]:
         """Return the listed uploads that the last check has found to be lost."""
         rows = self.read(
