@@ -140,6 +140,7 @@ class BadDays(RuleBasedStateMachine):
         self.counter = itertools.count(1)
         self.backups: dict[Path, Promises] = {}
         self.nightly = self.folder / "nightly.tar"
+        self.ever_revoked: set[str] = set()
         self.is_nightly_ahead = False
         """Whether the nightly backup may have uploads that the restored server does not know."""
         self.is_waiting = False
@@ -219,6 +220,7 @@ class BadDays(RuleBasedStateMachine):
         name = pick(promises.tokens, number)
         self.server.run("private", "token", "remove", name)
         promises.revoked.add(promises.tokens.pop(name))
+        self.ever_revoked.add(name)
 
     @rule(uploads_at=st.none() | st.integers(0, 2))
     def collect_garbage(self, uploads_at: int | None) -> None:
@@ -310,6 +312,9 @@ class BadDays(RuleBasedStateMachine):
             printed = self.server.run("node", "restore", str(source))
         self.server.promises = copy.deepcopy(self.backups[source])
         assert all(name in printed for name in self.server.promises.tokens), "a token is not named"
+        # The member may return their revocation at any moment from now on.
+        for name in self.ever_revoked:
+            self.server.promises.tokens.pop(name, None)
         self.is_nightly_ahead = source != self.nightly
         self.is_waiting = True
 
