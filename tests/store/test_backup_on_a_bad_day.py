@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import lzma
 import os
 import shutil
 import subprocess
@@ -188,6 +189,67 @@ def test_a_backup_outlasts_a_deletion_and_a_collection(home: Path, nightly: Path
     assert not restore(nightly, home.parent / "again").manifest.lost_uploads
 
 
+@pytest.mark.parametrize(
+    ("change", "undo"),
+    [
+        ("block corp --why broken", "block --undo corp"),
+        ("private token add corp", "private token remove corp"),
+        ("rules route set corp-* private", "rules route remove corp-*"),
+    ],
+)
+def test_a_recovered_home_does_not_replace_a_backup_that_has_more(
+    home: Path, nightly: Path, change: str, undo: str
+) -> None:
+    assert dpip(*change.split()).returncode == 0
+    backup(home, nightly)
+    recovered = shutil.copytree(home, home.with_name("recovered"))
+    (recovered / "state.db").unlink()
+    assert dpip("node", "recover", "--home", str(recovered)).returncode == 0
+    with pytest.raises(BackupWouldLoseData, match=r"it has [a-z ]+ corp"):
+        backup(recovered, nightly)
+
+    assert dpip(*undo.split()).returncode == 0
+    backup(home, nightly)
+
+
+def test_the_last_copy_of_a_publishing_key_is_not_replaced(home: Path, nightly: Path) -> None:
+    (home / "keys").mkdir()
+    (home / "keys" / "self.pem").write_text("the key that followers know")
+    backup(home, nightly)
+    shutil.rmtree(home / "keys")
+    with pytest.raises(BackupWouldLoseData, match=r"keys/self\.pem"):
+        backup(home, nightly)
+
+
+@pytest.mark.process
+@pytest.mark.skipif(sys.platform != "linux", reason="mounts a disk")
+def test_a_full_disk_does_not_destroy_a_backup_that_is_mounted_as_a_file(
+    request: pytest.FixtureRequest, tmp_path: Path, home: Path, nightly: Path
+) -> None:
+    if not in_own_mounts(request):
+        return
+    good = nightly.read_bytes()
+    outside = shutil.copy(nightly, small_disk(tmp_path / "disk", len(good) + 50_000))
+    subprocess.run(["mount", "--bind", outside, nightly], check=True)
+    (home / "config.toml").write_text("#" * 500_000)
+    with pytest.raises(DiskFull):
+        backup(home, nightly)
+    assert nightly.read_bytes() == good
+
+
+@pytest.mark.process
+def test_a_terminated_backup_leaves_no_temporary_file(home: Path, nightly: Path) -> None:
+    program = (
+        "import argparse, pathlib, signal, sys; from dpip.cli.commands.node import backup\n"
+        "home, file = map(pathlib.Path, sys.argv[1:])\n"
+        "backup.Progress.show = lambda *a: 'verifying' in a and signal.raise_signal(15)\n"
+        "backup.run_backup(home, argparse.Namespace(file=file, packages_only=False))"
+    )
+    command = [sys.executable, "-c", program, str(home), str(nightly)]
+    assert b"KeyboardInterrupt" in subprocess.run(command, check=False, capture_output=True).stderr
+    assert not list(nightly.parent.glob(".dpip-*"))
+
+
 # Restoring
 
 
@@ -277,3 +339,13 @@ def test_restore_into_a_mount_point(
     restore(nightly, disk)
     assert file_of(disk, ACME).read_bytes() == ACME.content
     assert files.is_private(disk)
+
+
+@pytest.mark.parametrize("compress", [gzip.compress, lzma.compress])
+def test_a_damaged_compressed_backup_is_refused_and_can_be_replaced(
+    home: Path, nightly: Path, compress: Callable[[bytes], bytes]
+) -> None:
+    nightly.write_bytes(compress(nightly.read_bytes()))
+    flip_a_bit(nightly, -100)
+    assert_refused(nightly)
+    backup(home, nightly)

@@ -50,8 +50,8 @@ class StateLost(DpipError):
     slug = "state-lost"
     exit_code = 3
     default_hint = (
-        "move the home away, and restore a backup with `dpip node restore FILE`; without a backup,"
-        " keep what is left with `dpip node recover`"
+        "stop the node, move the home away, and restore a backup with `dpip node restore FILE`;"
+        " without a backup, keep what is left with `dpip node recover`"
     )
 
 
@@ -281,6 +281,11 @@ class State:
         else:
             rows = self.read(f"{LISTED_UPLOADS} AND sha256=?", sha256)
         return [UploadRecord(*row) for row in rows]
+
+    def metadata_of_wheel(self, sha256: str) -> bytes:
+        """Return the METADATA file of an uploaded wheel; empty if it is not known."""
+        rows = self.read("SELECT metadata FROM uploads WHERE sha256=? AND is_wheel=1", sha256)
+        return bytes(rows[0][0]) if rows else b""
 
     def lost_uploads(self) -> list[LostUpload]:
         """Return the listed uploads that the last check has found to be lost."""
