@@ -26,6 +26,8 @@ from tests.node.test_deleted_files import (
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.base.system.databases import mark_damaged
+from dpip.simple.model import File, Project
+from dpip.store.catalog.records import PageRecord
 from dpip.store.content_store import Limit
 from dpip.store.databases import Databases
 from dpip.store.state_schema import _OLDEST_TABLES
@@ -138,6 +140,28 @@ def test_no_page_is_made_from_file_names_but_blocks_find_them(
         assert ask(running.url + path_of(GONE)) == (200, GONE.content)
         command(home, "block", "demo==2.0", "--why", "bad")
         assert ask(f"{running.url}/ipfs/f01551220{GONE.sha256}?format=raw")[0] == 410
+
+
+@pytest.mark.parametrize("guessed", ["never", "by an earlier dpip", "and then replaced"])
+def test_a_planted_file_does_not_become_a_release(
+    index: FixtureIndex, home: Path, guessed: str
+) -> None:
+    planted = wheel("demo", "99.0")
+    with FixtureIndex() as forge, node(home, DPIP_PUBLIC_HOSTS=forge.origin) as running:
+        forge.add("demo", planted)
+        host = forge.origin.removeprefix("http://")
+        assert ask(f"{running.url}/upstream/{host}/packages/{planted.filename}")[0] == 200
+    lose_cache(home)
+    with Databases(home) as databases:
+        if guessed != "never":
+            file = File(planted.filename, url="", hashes={"sha256": planted.sha256})
+            databases.catalog.put_page(PageRecord("demo", 0.0), Project("demo", (file,))).result()
+        if guessed == "and then replaced":
+            databases.catalog.put_page(PageRecord("demo", 1.0), Project("demo")).result()
+    index.switches.status = 503
+    with node(home) as running:
+        command(home, "store", "pin", "demo")
+        assert planted.filename.encode() not in ask(f"{running.simple}demo/")[1]
 
 
 def test_a_rescued_page_without_its_record_is_not_taken_for_upstreams(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from interop.peers import require
+from tests.faults.test_lost_cache import lose_cache
 from tests.features.peers.processes import filenames, rid, stored_rids
 from tests.features.private.old_index import import_archives
 from tests.node.nodes import AnyNode, dpip, node
@@ -368,3 +369,24 @@ def test_the_token_is_sent_to_the_first_contact_alone(office: AnyNode, tmp_path:
         # That node would answer 401 to a token that it does not know.
         found = reader.network.request_handler.fetch_rids(url=f"{other.url}/koi-net")
         assert rid(other.url) in map(str, found.rids)
+
+
+def test_a_deleted_upload_is_no_public_news_after_the_loss_of_the_catalog(
+    tmp_path: Path, index: FixtureIndex
+) -> None:
+    with node(tmp_path / "office", "--index-url", index.url) as office:
+        upload(office, "acme", "1.0")
+        command(office, "private", "give-back", "acme", "--delete")
+    lose_cache(office.home)
+    index.add("lamp", wheel("lamp", "1.0"))
+    with (
+        node(office.home, "--index-url", index.url) as office,
+        subscriber(office, "stranger") as stranger,
+    ):
+        assert filenames(office.url, "lamp")
+        until(lambda: "orn:pypi.project:lamp" in stored(office))
+        wait_for_queues(office)
+        guessed = [RID.from_string(each) for each in stored(office)]
+        told = " ".join(answers(stranger, office, guessed))
+    assert "lamp" in told
+    assert "acme" not in told
