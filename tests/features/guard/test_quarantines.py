@@ -169,6 +169,20 @@ def test_an_extra_index_cannot_quarantine_upstreams_project(
         download(running)
         succeeds(*sync)
         assert list(uv_cache.rglob("demo-2.0.dist-info"))
+    lose_cache(home)
+    with node(home) as running:
+        assert ask(running.url + path_of(GONE))[0] == 200
+
+
+def test_a_lock_file_with_the_urls_of_the_node_notices_the_end(
+    index: FixtureIndex, home: Path
+) -> None:
+    with node(home) as running:
+        download(running)
+        quarantine(index, running)
+        assert ask(running.url + path_of(GONE))[0] == 403
+        index.status.clear()
+        assert ask(running.url + path_of(GONE))[0] == 200
 
 
 def test_upstream_does_not_quarantine_a_companys_package_of_the_same_name(

@@ -3,31 +3,46 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import DpipError
 from dpip.features.guard.alarms import vanished
 from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
 from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
 from dpip.node.rules import ReleaseRules
+from dpip.simple.names import project_from_filename
+from dpip.simple.page import PageRequest
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection
+
+    from starlette.requests import Request
+    from starlette.responses import Response
 
     from dpip.base.handlers.responses import Handler
     from dpip.features.guard.catalogs import Guards
     from dpip.features.guard.serving import BlockedContent
     from dpip.ipfs import Blockstore
-    from dpip.simple.server import FileHandler
+    from dpip.simple.server import FileHandler, RequestedFile
     from dpip.store.catalog.file_records import FileRecord
 
 
 class GuardRules(ReleaseRules):
-    """Blocks and the cooldown. `on_reload` is awaited when the rules may have changed."""
+    """Blocks and the cooldown. `on_reload` is awaited when the rules may have changed.
+
+    `ask_source` brings the stored page of a project of the node's own index up to date.
+    """
 
     def __init__(
-        self, guards: Guards, content: BlockedContent, on_reload: Callable[[], Awaitable[None]]
+        self,
+        guards: Guards,
+        content: BlockedContent,
+        on_reload: Callable[[], Awaitable[None]],
+        ask_source: Callable[[PageRequest], Awaitable[None]],
     ) -> None:
+        self._ask_source = ask_source
         self._guards = guards
         self._policy = guards.main.policy
         self._content = content
@@ -99,7 +114,18 @@ class GuardRules(ReleaseRules):
     ) -> FileHandler:
         """Return `serve` without the blocked files."""
         guard = self._guards.of(index_url)
-        return GuardedFiles(serve, guard, self._guards.main, by_url=by_url).answer
+        guarded = GuardedFiles(serve, guard, self._guards.main, by_url=by_url).answer
+
+        async def by_hash(request: Request, file: RequestedFile) -> Response:
+            # Only the project's own page shows that its quarantine has ended, or that a file which
+            # an extra index has put in quarantine is also upstream's.
+            name = project_from_filename(file.archive_name) or ""
+            if self.has_quarantine(name) and guard.is_public(name) and not file.only_stored:
+                with contextlib.suppress(DpipError):
+                    await self._ask_source(PageRequest(name))
+            return await guarded(request, file)
+
+        return by_hash if guard is self._guards.main and not by_url else guarded
 
     def guard_blocks(self, blocks: Blockstore) -> Blockstore:
         """Return a block store without the blocks of blocked files."""

@@ -78,7 +78,7 @@ class GuardService(Service, Explainer):
         self.watch = Watch(self.guards, settings)
         self.page_filter = WithheldFiles(self.guards)
         content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
-        self.rules = GuardRules(self.guards, content, on_reload=self._spread_rules)
+        self.rules = GuardRules(self.guards, content, self._spread_rules, self._ask_source)
         self._sweeper = UvSweeper(self.guards, core)
         self.questions: Operations = {
             "guard_status": self.status,
@@ -302,6 +302,7 @@ class GuardService(Service, Explainer):
     async def _ask_source(self, request: PageRequest) -> None:
         """Bring a stored page up to date. No client has asked for it, so no filter counts it."""
         await self._core.pages.of_source(self.guard.source_of(request.name)).get(request)
+        await self._core.pages.writes.finish(request.name)
 
     async def _follow_feeds(self) -> None:
         """Load the feeds as often as pages expire, and when a local one changes."""
