@@ -130,6 +130,18 @@ def test_only_a_newer_page_of_that_index_ends_it_and_deleted_files_stay_blocked(
     assert (listed["action"], listed["files"]) == ("quarantine", [GONE.filename])
 
 
+def test_it_applies_to_the_very_first_page(
+    extra: FixtureIndex, index: FixtureIndex, home: Path
+) -> None:
+    """pip ignores the status, and would choose a listed file."""
+    with node(home) as running:
+        for each in (extra, index):
+            each.projects["demo"] = [GONE]
+            each.status["demo"] = STATUS
+            status, body = proxied(running, f"{each.url}demo/", each.url)
+            assert (status, GONE.filename.encode() in body) == (200, False)
+
+
 def test_a_recovered_state_gets_it_from_the_catalog(index: FixtureIndex, home: Path) -> None:
     with node(home) as running:
         download(running)

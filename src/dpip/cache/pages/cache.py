@@ -447,9 +447,10 @@ class PageCache:
             page = Page(name, received, self.catalog.index_url)
             if not client.may_store(fetched.response):
                 return page
-            # The rules have to know at once if this page ends a quarantine.
+            # The rules have to know at once if this page begins or ends a quarantine.
             quarantine = last_quarantine(self.catalog, PageRecord(name, now, source=self._source))
-            if self.catalog.page_record(name) is None and quarantine is None:
+            is_urgent = quarantine is not None or QUARANTINED.encode() in fetched.response.body
+            if self.catalog.page_record(name) is None and not is_urgent:
                 # There is nothing to compare the page with, so the tool need not wait for it.
                 write = partial(self._store_first, lookup, fetched.response, now)
                 # The files that are downloaded meanwhile would not be stored under their sender.
