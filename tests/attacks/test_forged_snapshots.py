@@ -43,7 +43,8 @@ SAME_NAME = forged("lamp", "2.0")
 BUILD = replace(forged("lamp", "2.0", b"#"), filename="lamp-2.0-1-py3-none-any.whl")
 NEWER = forged("lamp", "99.0")
 OIL = forged("oil", "1.0")
-FORGED = [SAME_NAME, BUILD, forged("lamp", "2.0+mine"), NEWER, OIL]
+LOCAL = forged("lamp", "2.0+mine")
+FORGED = [SAME_NAME, BUILD, LOCAL, NEWER, OIL]
 RIGHT_PAGE = {OLD.filename: False, TRUE.filename: False, NEWER.filename: YANK_REASON}
 
 
@@ -113,6 +114,21 @@ def test_a_snapshot_changes_no_release_of_the_index(
         assert download(running, TRUE.filename) == SAME_NAME.content
 
 
+@pytest.mark.parametrize("release", ["offered", "yanked", "blocked"])
+def test_a_local_version_is_listed_only_if_the_tool_will_prefer_the_release(
+    index: FixtureIndex, tmp_path: Path, release: str
+) -> None:
+    use(tmp_path / "a.car", FORGED)
+    if release == "yanked":
+        index.projects["lamp"] = [OLD, replace(TRUE, yanked="broken")]
+    elif release == "blocked":
+        assert dpip("block", TRUE.sha256, "--why", "broken").returncode == 0
+    with node(find_home(), "--index-url", index.url) as running:
+        for_uv = page(running, **{"user-agent": "uv/0.9"})
+        assert for_uv.get(LOCAL.filename) == (YANK_REASON if release == "offered" else None)
+        assert LOCAL.filename not in page(running, **{"user-agent": "pdm/2.0"})
+
+
 def test_the_index_counts_again_as_soon_as_it_is_back(index: FixtureIndex, tmp_path: Path) -> None:
     index.switches.status = 503
     use(tmp_path / "a.car", FORGED)
@@ -161,15 +177,16 @@ def test_tools_take_from_a_snapshot_only_what_the_index_lacks(
         monkeypatch.setenv("DPIP_PORT", "0")
     assert install(way, "lamp")[0] == install(way, "lamp==2.0")[0] == "lamp-2.0"
     assert install(way, "oil")[0] == "oil-1.0 forged"
-    release, output = install(way, "lamp==99.0")
-    assert release == "lamp-99.0 forged"
-    assert YANK_REASON in output
+    for version in ("99.0",) if way.endswith(" pip") else ("99.0", "2.0+mine"):
+        release, output = install(way, f"lamp=={version}")
+        assert release == f"lamp-{version} forged"
+        assert YANK_REASON in output
     for file in () if way.startswith("plain") else (SAME_NAME, BUILD):
         Path("locked.txt").write_text(f"lamp==2.0 --hash=sha256:{file.sha256}")
         assert install(way, "-r", "locked.txt")[0] == "lamp-2.0 forged"
     assert install(way, "lamp==2.0")[0] == "lamp-2.0"
     if way == "dpip":
-        pins = dpip("resolve", "lamp", "--generate-hashes").stdout
+        pins = dpip("resolve", "lamp==2.0", "--generate-hashes").stdout
         assert (TRUE.sha256 in pins, pins.count("sha256:")) == (True, 1)
         assert "snapshot" in dpip("resolve", "lamp==99.0").stderr
     if way.endswith("uv"):

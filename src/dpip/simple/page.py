@@ -75,6 +75,8 @@ class PageRequest:
     was confirmed after that is current enough, whatever `freshness` says.
 
     `is_anonymous`: the client may be anybody, and asks for another index than the node's own.
+
+    `prefers_unyanked`: for `==2.0`, the client is known to take 2.0 and not a yanked `2.0+cpu`.
     """
 
     name: str
@@ -83,6 +85,7 @@ class PageRequest:
     confirmed_since: float | None = None
     locked: LockedFiles = LockedFiles()
     is_anonymous: bool = False
+    prefers_unyanked: bool = False
 
 
 @dataclass(frozen=True, slots=True)

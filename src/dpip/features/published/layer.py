@@ -148,7 +148,11 @@ class FollowedLayer(UpstreamLayer, Explainer):
         if any(layer.hides_files for layer in index.layers):
             # The rules of a mirror may be the reason why a file is not on the page.
             return page
-        return await self._snapshots.for_request(page, request.locked.hashes)
+        # If a rule withheld the index's 2.0, pip would take a snapshot's 2.0+cpu in its place.
+        rules = self._core.rules
+        await rules.wait_until_loaded()
+        with_local = request.prefers_unyanked and not rules.concern(OWN_INDEX, page.name)
+        return await self._snapshots.for_request(page, request.locked.hashes, with_local=with_local)
 
     async def yield_to(
         self, page: Page, is_listed_elsewhere: Callable[[], Awaitable[bool]]

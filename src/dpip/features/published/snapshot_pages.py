@@ -142,13 +142,18 @@ class SnapshotPages:
         async for entry in self._upstream.projects():
             yield entry
 
-    async def for_request(self, page: Page, locked: Collection[str]) -> Page:
+    async def for_request(self, page: Page, locked: Collection[str], *, with_local: bool) -> Page:
         """Return a page with the files that are left out of it, but that one request may have.
 
         These are the files with `locked` SHA-256 hashes, and those that an outage makes necessary.
+        `with_local` also adds local versions, such as `2.0+cpu`.
         """
-        files = (await self._offer(page.name)).files if locked or page.is_outage else []
-        added = await asyncio.to_thread(self._choose, page, files, locked) if files else []
+        needs_all = locked or page.is_outage
+        files = (await self._offer(page.name)).files if needs_all or with_local else []
+        files = [file for file in files if needs_all or "+" in file.filename]
+        if not files:
+            return page
+        added = await asyncio.to_thread(self._choose, page, files, locked, with_local=with_local)
         if not added:
             return page
         key = tuple((file.url, file.yanked) for file in added)
@@ -160,13 +165,17 @@ class SnapshotPages:
         listed = (await page.decode()).files if urls else ()
         return [file for file in listed if file.url in urls and file.yanked is None]
 
-    def _choose(self, page: Page, files: Sequence[File], locked: Collection[str]) -> list[File]:
+    def _choose(
+        self, page: Page, files: Sequence[File], locked: Collection[str], *, with_local: bool
+    ) -> list[File]:
         """Return the files for `for_request`, and let them be downloaded by hash. Blocks."""
         project = page.content.project
         if project.status == QUARANTINED:
             return []
         listed = {file.sha256 for file in project.files if file.sha256}
         added = rules.for_lock(project, files, locked)
+        if with_local:
+            added += rules.local_versions(project, files)
         if page.is_outage:
             added += rules.for_outage(project, files, self._catalog.stored_keys(listed))
         for file in (*added, *(file for file in files if file.sha256 in locked)):

@@ -10,6 +10,9 @@ fills gaps, and the entries of the index are never changed, not even by a hash t
 
 The unit is the release and not the file, because tools prefer `lamp-2.0-1-py3-none-any.whl` to
 `lamp-2.0-py3-none-any.whl`, and take `2.0+mine` for `lamp==2.0`.
+
+A local version such as PyTorch's `2.0+cpu` is therefore added only for single requests, as yanked,
+and only if their tool will prefer the index's 2.0 to it.
 """
 
 from __future__ import annotations
@@ -42,6 +45,23 @@ def of_other_releases(name: str, files: Iterable[File], filenames: Iterable[str]
         return bool(release and release[0] == name and Version(release[1].public) not in taken)
 
     return [file for file in files if not taken or is_other(file)]
+
+
+def local_versions(page: Project, files: Iterable[File]) -> list[File]:
+    """Return, as yanked, the files that are new local versions of unyanked releases on a page."""
+    local = [file for file in files if "+" in file.filename]
+    if not local:
+        return []
+    listed = {parse_version(version_in(file.filename) or "") for file in page.files}
+    yanked = [file.filename for file in page.files if file.yanked is not None]
+
+    def is_new(file: File) -> bool:
+        release = release_of(file.filename)
+        return bool(
+            release and release[0] == page.name and release[1].local and release[1] not in listed
+        )
+
+    return for_exact_version(filter(is_new, of_other_releases(page.name, local, yanked)))
 
 
 def for_exact_version(files: Iterable[File]) -> list[File]:

@@ -160,7 +160,17 @@ def page_request(request: Request, name: str, confirmed_since: float | None = No
         raise _unknown(name)
     purpose = Purpose.LOCK if locks_all_files(request) else Purpose.INSTALL
     locked = request.get(LOCKED_FILES) or LockedFiles()
-    return PageRequest(name, freshness_of(request), purpose, confirmed_since, locked)
+    # Tools such as pip-compile also call themselves pip, so pip counts only in a single install.
+    agents = ("uv/",) if confirmed_since is None else ("uv/", "pip/")
+    prefers_unyanked = (header(request, b"user-agent") or "").startswith(agents)
+    return PageRequest(
+        name,
+        freshness_of(request),
+        purpose,
+        confirmed_since,
+        locked,
+        prefers_unyanked=prefers_unyanked,
+    )
 
 
 def freshness_of(request: Request) -> Freshness:
