@@ -130,6 +130,18 @@ def test_only_a_newer_page_of_that_index_ends_it_and_deleted_files_stay_blocked(
     assert (listed["action"], listed["files"]) == ("quarantine", [GONE.filename])
 
 
+def test_it_applies_to_the_very_first_page(
+    extra: FixtureIndex, index: FixtureIndex, home: Path
+) -> None:
+    """pip ignores the status, and would choose a listed file."""
+    with node(home) as running:
+        for each in (extra, index):
+            each.projects["demo"] = [GONE]
+            each.status["demo"] = STATUS
+            status, body = proxied(running, f"{each.url}demo/", each.url)
+            assert (status, GONE.filename.encode() in body) == (200, False)
+
+
 def test_a_recovered_state_gets_it_from_the_catalog(index: FixtureIndex, home: Path) -> None:
     with node(home) as running:
         download(running)
@@ -169,6 +181,20 @@ def test_an_extra_index_cannot_quarantine_upstreams_project(
         download(running)
         succeeds(*sync)
         assert list(uv_cache.rglob("demo-2.0.dist-info"))
+    lose_cache(home)
+    with node(home) as running:
+        assert ask(running.url + path_of(GONE))[0] == 200
+
+
+def test_a_lock_file_with_the_urls_of_the_node_notices_the_end(
+    index: FixtureIndex, home: Path
+) -> None:
+    with node(home) as running:
+        download(running)
+        quarantine(index, running)
+        assert ask(running.url + path_of(GONE))[0] == 403
+        index.status.clear()
+        assert ask(running.url + path_of(GONE))[0] == 200
 
 
 def test_upstream_does_not_quarantine_a_companys_package_of_the_same_name(
