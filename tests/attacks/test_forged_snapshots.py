@@ -145,6 +145,20 @@ def test_the_index_counts_again_as_soon_as_it_is_back(index: FixtureIndex, tmp_p
         assert page(running)[NEWER.filename] is False
 
 
+def test_a_lost_cache_and_an_outage_let_no_forgery_in(index: FixtureIndex, tmp_path: Path) -> None:
+    use(tmp_path / "a.car", [*FORGED, OLD])
+    with node(find_home(), "--index-url", index.url) as running:
+        assert page(running) == RIGHT_PAGE
+    index.switches.status = 503
+    for _ in range(2):
+        (find_home() / "cache.db").unlink()
+        with node(find_home(), "--index-url", index.url) as running:
+            for agent in ("pip/26.0", "uv/0.13"):
+                offered = page(running, **{"User-Agent": agent})
+                assert offered == {OLD.filename: False, NEWER.filename: YANK_REASON}
+            assert download(running, OLD.filename) == OLD.content
+
+
 def test_a_page_that_an_earlier_version_has_merged_is_replaced(
     index: FixtureIndex, tmp_path: Path
 ) -> None:

@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_CONFIRMED = "confirmed by upstream"
+"""In place of an ETag, which the listing of a snapshot does not need: it never changes."""
+
 
 class FollowedIndex(PublishedIndex):
     """An index of the setting `followed_indexes`, at the newest head that the home knows."""
@@ -62,11 +65,23 @@ class FollowedIndex(PublishedIndex):
         """Whether it is a snapshot without `--only`, which adds only what upstream lacks."""
         return bool(self.subscription.root) and not self.subscription.only
 
-    def note_copies(self, name: str, files: Sequence[File]) -> None:
-        """Save which files of a project may be downloaded from this snapshot. Blocks."""
-        listing = merged.IndexListing(Project(name, tuple(files)), etag="")
-        if listing != self._saved.get(name):
+    def note_copies(self, name: str, files: Sequence[File], *, is_confirmed: bool) -> None:
+        """Save which files of a project may be downloaded from this snapshot. Blocks.
+
+        With `is_confirmed`, they were compared with a current page of upstream. Only another such
+        comparison replaces them.
+        """
+        listing = merged.IndexListing(
+            Project(name, tuple(files)), _CONFIRMED if is_confirmed else ""
+        )
+        saved = self._saved.get(name)
+        if listing != saved and (is_confirmed or saved is None or saved.etag != _CONFIRMED):
             self._saved.put(name, listing)
+
+    def confirmed_copies(self, name: str) -> Sequence[File] | None:
+        """Return the files that upstream's last page has allowed; None if it sent none. Blocks."""
+        saved = self._saved.get(name)
+        return saved.page.files if saved and saved.etag == _CONFIRMED else None
 
     def with_pages(self, pages: PageFetcher, catalog: Catalog) -> PageFetcher:
         """Return pages with this index in front of them."""

@@ -25,6 +25,8 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from msgspec import structs
+
 from dpip.cache.protocols import is_filtering
 from dpip.features.published import snapshot_rules as rules
 from dpip.features.published.merged import OUTAGE, upstream_etag
@@ -63,6 +65,17 @@ class _Offer:
     @property
     def files(self) -> list[File]:
         return [file for files in self.by_snapshot.values() for file in files]
+
+    def files_during_outage(self, name: str) -> list[File]:
+        """Return the files as upstream's last page has allowed them. Blocks.
+
+        That page may be lost with `cache.db`, which must not let in a file that it kept out.
+        """
+        files: list[File] = []
+        for snapshot, all_files in self.by_snapshot.items():
+            confirmed = snapshot.confirmed_copies(name)
+            files += all_files if confirmed is None else confirmed
+        return files
 
     @property
     def confirmed_prefix(self) -> str:
@@ -228,18 +241,22 @@ def _combine(offer: _Offer, fetched: Fetched, *, has_project: bool = True) -> Fe
     # What the rules of a mirror exclude is upstream's too, and must not come back this way.
     excluded = [filename for filename, reason in fetched.left_out.items() if reason != OUTAGE]
     taken = [*excluded, *(file.filename for file in page.files)]
-    added = rules.of_other_releases(page.name, offer.files, taken)
+    offered = offer.files_during_outage(page.name) if fetched.stale else offer.files
+    added = rules.of_other_releases(page.name, offered, taken)
     if fetched.stale:
         etag = offer.unconfirmed_etag
     elif has_project:
         added = rules.for_exact_version(added)
     page = rules.with_added(page, added)
     hashes = {file.filename: file.sha256 for file in page.files}
+    yanks = {file.filename: file.yanked for file in page.files}
     for snapshot, files in offer.by_snapshot.items():
         copies = [
-            file for file in files if file.sha256 and file.sha256 == hashes.get(file.filename)
+            structs.replace(file, yanked=yanks[file.filename])
+            for file in files
+            if file.sha256 and file.sha256 == hashes.get(file.filename)
         ]
-        snapshot.note_copies(page.name, copies)
+        snapshot.note_copies(page.name, copies, is_confirmed=not fetched.stale)
     reasons = {file.filename: _LEFT_OUT for file in offer.files} | dict(fetched.left_out)
     left_out = {filename: why for filename, why in reasons.items() if filename not in hashes}
     validators = replace(fetched.validators, etag=etag)

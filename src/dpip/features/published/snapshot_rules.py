@@ -57,9 +57,9 @@ def local_versions(page: Project, files: Iterable[File]) -> list[File]:
 
     def is_new(file: File) -> bool:
         release = release_of(file.filename)
-        return bool(
-            release and release[0] == page.name and release[1].local and release[1] not in listed
-        )
+        if release is None or release[0] != page.name:
+            return False
+        return release[1] not in listed and Version(release[1].public) in listed
 
     return for_exact_version(filter(is_new, of_other_releases(page.name, local, yanked)))
 
@@ -86,7 +86,10 @@ def for_outage(page: Project, files: Iterable[File], stored: Collection[str]) ->
     """
     hashes = {file.filename: file.sha256 for file in page.files}
     available = [file.filename for file in page.files if file.sha256 in stored]
-    needed = of_other_releases(page.name, files, available)
+    candidates = of_other_releases(page.name, files, available)
+    # If a release of a snapshot is not on the page at all, it was left out for a reason.
+    left_out = {file.filename for file in of_other_releases(page.name, candidates, hashes)}
+    needed = [file for file in candidates if file.filename not in left_out]
     return [
         *(file for file in needed if file.filename in hashes and hashes[file.filename] is None),
         *for_exact_version(file for file in needed if file.filename not in hashes),
