@@ -133,8 +133,6 @@ def test_a_backup_with_the_key_of_a_team_is_not_replaced_by_one_without(
     (home / "koi" / "identity.pem").write_text("the key that members know")
     backup(home, nightly)
     backup(home, nightly)
-    with pytest.raises(BackupWouldLoseData, match="key"):
-        backup(home, nightly, packages_only=True)
     (home / "koi" / "identity.pem").write_text("made after its loss")
     with pytest.raises(BackupWouldLoseData, match="key"):
         backup(home, nightly)

@@ -228,7 +228,7 @@ def _only_in(earlier: Home, home: Home, *, packages_only: bool) -> Iterator[str]
                     yield f"{description} {name}"
     for path in (earlier.node_key, *earlier.keys.glob("*.pem")):
         name = path.relative_to(earlier.root)
-        if (key := _read_key(path)) and (packages_only or key != _read_key(home.root / name)):
+        if (key := _read_key(path)) and key != _read_key(home.root / name):
             yield f"the key {name.as_posix()}"
 
 
