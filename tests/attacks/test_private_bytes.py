@@ -17,7 +17,9 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
+from dpip.ipfs.archive import LocalArchives
 from dpip.ipfs.cid import CID, RAW
+from dpip.ipfs.disk import Archives
 from dpip.ipfs.unixfs.traverse import walk
 from dpip.store.content_store import maintain, opened
 
@@ -167,6 +169,8 @@ def test_a_guess_of_what_a_private_file_holds_is_not_confirmed(tmp_path: Path) -
             assert ask(found, "/simple/demo/")[0] == 200
             assert ask(found, f"/files/{public.sha256}/{public.filename}")[0] == 200
         with opened(tmp_path) as archives:
+            # An upload has chunks only if it is from an older home, or was downloaded before.
+            Archives(archives.store, LocalArchives(tmp_path / "uploads")).add(secret.sha256)
             maintain(archives, hot_size=2**30)
             assert archives.store.has(guess)
             archive = archives.find(public.sha256)

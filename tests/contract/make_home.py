@@ -31,6 +31,7 @@ RECIPE = wheel(
     "cold", "1.0", files={"cold/text.txt": TEXT, "cold/more.txt": noise(2000).hex().encode()}
 )
 WHOLE = wheel("warm", "2.0", requires=["cold"])
+MALWARE = wheel("worm", "1.0")
 PRIVATE = wheel("acme-tool", "1.0")
 
 
@@ -127,16 +128,22 @@ def main() -> None:
             archives.store.clock = lambda: time.time() + 3600
             maintain(archives, hot_size=0)
         newer = wheel("acme-tool", "2.0")
-        with node(home, "--index-url", index.url) as running:
+        with node(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running:
             upload(running.url, facts["token"], newer)
+            index.add("worm", MALWARE)
+            fetch(running.url, "worm")
+            index.status["worm"] = ("quarantined", "malware")
+            assert "quarantine" in dpip("rules", "explain", "worm", DPIP_HOME=str(home)).stdout
+        assert dpip("store", "pin", "warm==2.0", DPIP_HOME=str(home)).returncode == 0
         facts["newer_private"] = newer.sha256
 
         with closing(State(home)) as state:
             into = HERE / f"format-{state.read('PRAGMA user_version')[0][0]}"
         into.mkdir()
-        backup(home, Path(folder) / "backup.tar")
-        packed = gzip.compress((Path(folder) / "backup.tar").read_bytes(), mtime=0)
-        (into / "backup.tar.gz").write_bytes(packed)
+        for name in ("backup.tar", "packages.tar"):
+            backup(home, Path(folder, name), packages_only=name == "packages.tar")
+            packed = gzip.compress(Path(folder, name).read_bytes(), mtime=0)
+            (into / f"{name}.gz").write_bytes(packed)
         (into / "facts.json").write_text(json.dumps(facts, indent=2) + "\n")
         with tarfile.open(into / "home.tar.gz", "w:gz") as copy:
             for path in sorted(home.iterdir()):

@@ -17,8 +17,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.contract.make_home import HERE, fetch, upload
+from tests.contract.make_home import HERE, MALWARE, WHOLE, fetch, upload
 from tests.contract.test_old_homes import check_state
+from tests.faults.test_damaged_files import answer
 from tests.features.peers.processes import rid
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import wheel
@@ -71,7 +72,22 @@ def test_nothing_is_lost(tmp_path: Path, number: int, make: Callable[[int, Path]
     with node(home, "--offline") as running:
         assert hashlib.sha256(fetch(running.url, "acme-tool")).hexdigest() == facts["newer_private"]
         upload(running.url, facts["token"], wheel("acme-tool", "3.0"))
-    assert dpip("store", "verify", "--home", str(home)).stdout.endswith(": no errors\n")
+    # Only the pinned file has gone with the cache.
+    findings = json.loads(dpip("store", "verify", "--json", "--home", str(home)).stdout)["findings"]
+    assert [finding["name"] for finding in findings] == [WHOLE.filename]
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("number", FORMATS)
+def test_pins_and_quarantines_of_a_backup_of_packages_outlast_its_cache(
+    tmp_path: Path, number: int
+) -> None:
+    home = tmp_path / "home"
+    restore(HERE / f"format-{number}" / "packages.tar.gz", home)
+    (home / "cache.db").unlink()
+    with node(home, "--offline") as running:
+        assert fetch(running.url, "warm") == WHOLE.content
+        assert b"quarantine" in answer(running, MALWARE)[1]
 
 
 @pytest.mark.parametrize("number", FORMATS)

@@ -13,7 +13,9 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip import settings
 from dpip.compose import build
+from dpip.home import Home
 from dpip.node.http.server import serve
+from dpip.store.uploads import UploadStore
 
 
 @pytest.mark.process
@@ -22,7 +24,8 @@ def test_pip_installs_from_a_node_that_keeps_archives_in_memory(
 ) -> None:
     needed, demo = wheel("needed", "2.0", size=300_000), wheel("demo", "1.0", requires=["needed"])
     archives = MemoryArchives(tmp_path / "scratch")
-    monkeypatch.setattr("dpip.store.stores.open_archives", lambda _: archives)
+    store = UploadStore(Home(tmp_path / "home"), MemoryArchives(tmp_path / "uploads"), archives)
+    monkeypatch.setattr("dpip.store.stores.open_uploads", lambda _: store)
     with FixtureIndex() as index:
         index.add("demo", demo)
         index.add("needed", needed)
