@@ -51,7 +51,7 @@ def test_the_team_example_is_a_part_of_the_tutorial_that_is_run() -> None:
 @pytest.mark.parametrize(
     ("heading", "expected"),
     [
-        ("Install and resolve", "flask==3.0"),
+        ("Install faster", "flask==3.0"),
         ("Lock files", "demo==1.1"),
         ("Install on a train", "demo==1.1"),
         ("One download", "savings"),
