@@ -80,6 +80,8 @@ async def test_files_stay_private_when_their_route_is_removed(office: Office) ->
 async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> None:
     with (
         patch.object(PrivatePackages, "add_project", side_effect=DiskFull("full")),
+        # A node that is killed cannot remove the files that it has stored.
+        patch("dpip.ipfs.archive.LocalArchives.delete"),
         pytest.raises(DiskFull),
     ):
         await run_import(office.server, old_index(office).url)

@@ -32,7 +32,7 @@ from dpip.simple.archive_metadata import describe
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
-from dpip.simple.upload import FileExists, Upload, UploadForbidden
+from dpip.simple.upload import Upload, UploadForbidden
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.uploads import NewFile
 
@@ -218,8 +218,8 @@ def storing(databases: Databases, store: UploadStore, uploads: Sequence[Upload])
             databases.catalog.put_archive(record).result()
         try:
             yield
-        except FileExists:
-            # `adding` is about to remove the refused files.
+        except DpipError:
+            # `adding` is about to remove the files that could not be listed.
             for file in files:
                 is_listed = databases.state.listed_uploads(file.sha256)
                 if not is_listed and store.cache.find(file.sha256) is None:
