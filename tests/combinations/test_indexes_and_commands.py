@@ -159,7 +159,7 @@ class Cell:
             run("node", "start")
 
     def stored(self, archive: Archive) -> list[Path]:
-        return list(self.home.glob(f"archives/whole/*/{archive.sha256}/*"))
+        return list(self.home.glob(f"*/whole/*/{archive.sha256}/*"))
 
     def resolve(self, *words: str, code: int | None = 0) -> Done:
         options = ("--no-cache", "--no-annotate", *self.world.extra)
@@ -209,7 +209,8 @@ def check_verify(cell: Cell) -> None:
     repaired = json.loads(run("store", "verify", "--repair", "--json", code=None).out)["findings"]
     left = {one["name"] for one in repaired if not one["repaired"]}
     assert left <= {WHEELS["private"].filename}, NO_SENSE["verify, private"]
-    assert not any(map(cell.stored, WHEELS.values()))
+    # Not even a repair deletes the file of an upload.
+    assert [kind for kind in KINDS if cell.stored(WHEELS[kind])] == ["private"]
     after = json.loads(run("store", "verify", "--json", code=len(left)).out)["findings"]
     assert {one["name"] for one in after} == left
     assert not cell.world.requests()
