@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 import urllib.request
@@ -21,7 +22,9 @@ from dpip.ipfs.archive.bucket import connect
 from dpip.simple.upload import FileExists
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
+from dpip.store.rebuild import compute_missing_cids
 from dpip.store.state import StateLost
+from dpip.store.stores import Stores
 
 GC = ("store", "gc", "--cache", "--grace", "0")
 
@@ -86,6 +89,14 @@ def test_verify_reports_a_lost_upload_that_the_cache_knows_nothing_of(
     assert done.returncode == 1
     assert f"lost-upload: {ACME.filename}: the uploaded file is missing" in done.stdout
     assert "upload the same file again" in done.stderr
+
+
+def test_a_new_catalog_keeps_the_record_of_a_damaged_upload(home: Path) -> None:
+    flip_a_bit(file_of(home, ACME))
+    (home / "cache.db").unlink()
+    with Stores(home) as stored:
+        asyncio.run(compute_missing_cids(stored.catalog, stored.contents.files))
+        assert stored.catalog.archive(ACME.sha256) is not None
 
 
 def test_a_cached_copy_repairs_an_upload(home: Path) -> None:

@@ -110,6 +110,10 @@ async def complete_hashes(catalog: Catalog, archives: ArchiveStore, sha256: str)
         return
     found, cid = await asyncio.to_thread(hash_archive, whole)
     if found != sha256:
+        if whole.is_permanent:
+            # An upload stays, and needs its record when the right file is put back.
+            log.warning("%s has the wrong SHA-256; run `dpip store verify`", record.filename)
+            return
         log.warning("%s has the wrong SHA-256; deleted", record.filename)
         archives.delete(sha256)
         await asyncio.wrap_future(catalog.drop_archive(sha256))
