@@ -24,8 +24,8 @@ from benchmarks.projects import APPLICATIONS, PROJECTS, write_requirements
 from benchmarks.solver import PEERS
 
 from dpip.base.http.pip_config import pip_indexes
-from dpip.client.certificates import certificate_for, trusted
 from dpip.client.setup import uv_values, uv_variables
+from dpip.ipc.certificates import certificate_for, trusted
 from dpip.settings import load
 
 if TYPE_CHECKING:

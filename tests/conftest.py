@@ -139,7 +139,7 @@ def no_node_is_left(tmp_path: Path) -> Iterator[None]:
     if not (tmp_path / "dpip-home" / "node.json").is_file():
         return
     from dpip.base.system.processes import request_stop
-    from dpip.client.ipc.process import read_record
+    from dpip.ipc.process import read_record
 
     found = read_record(tmp_path / "dpip-home")
     if found is not None and found.variables is not None:

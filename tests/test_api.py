@@ -21,8 +21,8 @@ from dpip import api, settings
 from dpip.base.system.processes import start_time
 from dpip.cli.main import main
 from dpip.client import control
-from dpip.client.ipc.process import read_record
 from dpip.home import Home
+from dpip.ipc.process import read_record
 
 FLASK = wheel("flask", "3.0", requires=["click>=7", 'colorama ; sys_platform == "win32"'])
 PAGE = (ROOT / "docs" / "reference" / "python-api.md").read_text("utf-8")

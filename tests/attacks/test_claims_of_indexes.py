@@ -20,8 +20,8 @@ from tests.waiting import until
 from dpip.base.http.credentials import basic
 from dpip.base.http.pip_config import public_index
 from dpip.client import control
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
 from dpip.ipfs.cid import CID, RAW
 from dpip.store.content_store import maintain, opened
 from dpip.store.databases import Databases

@@ -15,8 +15,8 @@ from tests.simple import asking
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import patient
 
-from dpip.client.ipc.owner import Owner
 from dpip.compose import build
+from dpip.ipc.owner import Owner
 from dpip.settings import Settings
 from dpip.store.content_store import opened
 

@@ -13,9 +13,9 @@ from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
 from dpip.base.http.credentials import basic
 from dpip.client import control
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, plan_headers
 from dpip.home import Home
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, plan_headers
 from dpip.ipfs.cid import CID, RAW
 
 pytestmark = pytest.mark.process

@@ -22,14 +22,14 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.http.transport import Transport, get
 from dpip.client import control
-from dpip.client.certificates import ProxyCertificates
-from dpip.client.ipc.admin import Admin
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.process import RunningNode
-from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
+from dpip.ipc.admin import Admin
+from dpip.ipc.certificates import ProxyCertificates
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import RunningNode
+from dpip.ipc.relay_protocol import plan_headers
 
 pytestmark = pytest.mark.process
 INDEX = "http://index.invalid"

@@ -14,7 +14,7 @@ from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.client.ipc.owner import LINK_TIME, Owner
+from dpip.ipc.owner import LINK_TIME, Owner
 
 pytestmark = pytest.mark.process
 

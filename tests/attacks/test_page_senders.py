@@ -12,9 +12,9 @@ import msgspec
 from tests.features.team.office import GOOD, JSON, Member, Office, dpip, in_office
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.home import Home
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.simple.page import PageRequest
 from dpip.store.databases import Databases
 

@@ -25,10 +25,10 @@ from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.base.system.files import is_private, user_id
 from dpip.base.system.sockets import ClientSocket
-from dpip.client.certificates import ProxyCertificates, certificate_for, trusted
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
+from dpip.ipc.certificates import ProxyCertificates, certificate_for, trusted
 
 if sys.platform != "win32":
     import resource

@@ -16,8 +16,8 @@ from tests.features.team.office import BAD, GOOD, JSON, Member, Office, in_offic
 from tests.simple.fixture_index import FixtureIndex
 
 from dpip.cache.pages.storing import store_page
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import RELAY, RelayContext
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.simple.client import Fetched
 from dpip.simple.model import File, Project
 from dpip.simple.page import Validators

@@ -15,9 +15,6 @@ from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.timeouts import patient
 
 from dpip.base.http.urls import may_hold_token, without_urls
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.process import this_process
-from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.compose import CompleteNode
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
@@ -26,6 +23,9 @@ from dpip.features.peers.news.publisher import NewsPublisher
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient, TeamError
 from dpip.features.team.protocol import AskPage
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import this_process
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.settings import Settings
 from koinode import Cache
 

@@ -19,8 +19,8 @@ from tests.waiting import until
 from dpip import settings
 from dpip.base.system.processes import is_suspended, start_time
 from dpip.client import control
-from dpip.client.ipc.process import home_lock, is_locked
 from dpip.home import Home, prepare
+from dpip.ipc.process import home_lock, is_locked
 
 pytestmark = [
     pytest.mark.process,
@@ -106,7 +106,7 @@ def test_commands_do_not_wait_for_a_suspended_node(home: Path) -> None:
 def test_a_node_that_does_not_stop_is_killed(home: Path) -> None:
     hanging = """
 import contextlib, pathlib, signal, sys
-from dpip.client.ipc.process import home_lock, node_record
+from dpip.ipc.process import home_lock, node_record
 from dpip.settings import Settings
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
 home, held = pathlib.Path(sys.argv[1]), contextlib.ExitStack()

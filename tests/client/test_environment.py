@@ -16,10 +16,10 @@ import pytest
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.client import environment
-from dpip.client.certificates import certificate_for, trusted
 from dpip.client.environment import OUTSIDE, CommandNotFound, proxy_variables, run, through_node
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.tool_settings import ToolSettings
+from dpip.ipc.certificates import certificate_for, trusted
 
 pytestmark = pytest.mark.process
 

@@ -25,10 +25,10 @@ from tests.waiting import until
 from dpip import __version__, settings
 from dpip.base.errors import NotRunning
 from dpip.client import control
-from dpip.client.ipc.admin import Admin
-from dpip.client.ipc.process import RunningNode, is_locked, read_record
 from dpip.client.node_link import NodeLink
 from dpip.home import Home
+from dpip.ipc.admin import Admin
+from dpip.ipc.process import RunningNode, is_locked, read_record
 
 pytestmark = pytest.mark.process
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere it ends with the command")

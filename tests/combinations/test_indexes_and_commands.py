@@ -27,8 +27,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip import settings
 from dpip.cli.main import main
 from dpip.client import control
-from dpip.client.ipc.process import read_record
 from dpip.features.published import ipfs_content
+from dpip.ipc.process import read_record
 from dpip.ipfs import CID
 from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases

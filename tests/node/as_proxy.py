@@ -8,8 +8,8 @@ import aiohttp
 from yarl import URL
 
 from dpip.base.http.urls import location_of
-from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION, RELAY, RelayContext
 from dpip.compose import CompleteNode
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, RELAY, RelayContext
 
 
 async def relay(

@@ -22,11 +22,12 @@ from tests.waiting import until
 from dpip.base.errors import DpipError, NotRunning
 from dpip.cli.main import main
 from dpip.client import changes, control
-from dpip.client.ipc import admin as client
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.process import home_lock
 from dpip.features.private.changes import add_token
+from dpip.ipc import admin as client
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import home_lock
 from dpip.store.databases import Databases
+from dpip.store.route_changes import set_route
 from dpip.store.routing_table import routes_at
 
 pytestmark = pytest.mark.process
@@ -114,7 +115,7 @@ def test_a_change_without_a_node_is_applied_at_its_start(running: AnyNode) -> No
 def test_errors_are_the_same_with_and_without_a_node(running: AnyNode, tmp_path: Path) -> None:
     def failure(home: Path) -> tuple[object, ...]:
         with pytest.raises(DpipError) as raised:
-            changes.change(home, changes.set_route, pattern="demo", source="nowhere")
+            changes.change(home, set_route, pattern="demo", source="nowhere")
         return raised.value.as_dict(), raised.value.exit_code
 
     assert failure(running.home) == failure(tmp_path / "other")
@@ -127,5 +128,5 @@ def test_errors_are_the_same_with_and_without_a_node(running: AnyNode, tmp_path:
 @patch.dict(os.environ, expiring(node_settling=0.1))
 def test_nothing_is_changed_behind_a_node_that_cannot_be_reached(tmp_path: Path) -> None:
     with home_lock(tmp_path), pytest.raises(client.NodeUnreachable):
-        changes.change(tmp_path, changes.set_route, pattern="demo", source="private")
+        changes.change(tmp_path, set_route, pattern="demo", source="private")
     assert routes_at(tmp_path).source_of("demo") == "upstream"

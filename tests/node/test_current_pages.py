@@ -23,9 +23,9 @@ from tests.waiting import until
 
 from dpip.base.timeouts import Timeouts
 from dpip.client import control
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.home import Home
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process

@@ -20,8 +20,8 @@ from tests.simple.public_index import PublicIndex
 from tests.waiting import until
 
 from dpip.base.http.connection_settings import ConnectionSettings
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process

@@ -16,8 +16,8 @@ from tests.parity.network import PUBLIC, PUBLIC_FILES, Certificates, Network, Re
 from tests.programs import require
 
 from dpip.base.http.connection_settings import ConnectionSettings
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import (
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import (
     PASS_THROUGH,
     RELAY,
     ROUTED,

@@ -15,8 +15,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import STREAMING
 
 from dpip.client import control
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import PASS_THROUGH, plan_headers
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import PASS_THROUGH, plan_headers
 
 pytestmark = pytest.mark.process
 SIZE = 300_000

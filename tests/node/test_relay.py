@@ -22,14 +22,14 @@ from dpip.base.errors import NotRunning
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.credentials import basic
 from dpip.client import control
-from dpip.client.certificates import ProxyCertificates, trusted
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.named_files import NamedFiles
 from dpip.client.project_indexes import NamedIndex
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.proxy_process import in_threads
 from dpip.client.tool_settings import ToolSettings
+from dpip.ipc.certificates import ProxyCertificates, trusted
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import plan_headers
 from dpip.node.relay.responses import _own_etag
 
 pytestmark = pytest.mark.process

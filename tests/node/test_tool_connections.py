@@ -9,7 +9,7 @@ from tests.simple.asking import request_for
 from tests.timeouts import patient, skip_time
 
 from dpip.cache.outages import HostHealth
-from dpip.client.ipc.relay_protocol import RelayContext
+from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.relay.connections import LOOKUPS, ToolConnections
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.settings import Settings

@@ -22,8 +22,9 @@ from tests.node.nodes import LocalNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
 from dpip.base.http.credentials import basic
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import (
+from dpip.home import Home
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import (
     INDEX_AUTHORIZATION,
     INDEX_FOR_LOCKS,
     OLDER_PAGE,
@@ -31,7 +32,6 @@ from dpip.client.ipc.relay_protocol import (
     RELAY,
     RelayContext,
 )
-from dpip.home import Home
 
 pytestmark = pytest.mark.process
 OLD, NEW = wheel("lamp", "1.0"), wheel("lamp", "2.0")

@@ -20,7 +20,7 @@ from typing import Any, Self
 from pip._internal.models.index import PyPI
 from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler
 
-from dpip.client.certificates import certificate_for, trusted
+from dpip.ipc.certificates import certificate_for, trusted
 
 
 @dataclass

@@ -35,6 +35,7 @@ from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import keep_prefetched, prefetched_names
 from dpip.store.quarantine import Quarantine
+from dpip.store.route_changes import remove_route, set_route
 from dpip.store.shared_packages import copy_pages
 from dpip.store.state import StateLost
 
@@ -62,16 +63,16 @@ def routes(home: Path) -> dict[str, str]:
 
 def test_a_change_holds_on_other_guests_before_the_keeper_has_seen_it(keeper: Path) -> None:
     one, two = guest_of(keeper, "one"), guest_of(keeper, "two")
-    changes.change(keeper, changes.set_route, pattern="old", source="private")
+    changes.change(keeper, set_route, pattern="old", source="private")
     before = Home(keeper).state.read_bytes()
-    changes.change(one, changes.set_route, pattern="acme-*", source="private")
-    changes.change(two, changes.remove_route, pattern="old")
+    changes.change(one, set_route, pattern="acme-*", source="private")
+    changes.change(two, remove_route, pattern="old")
     assert routes(one) == routes(two) == {"acme-*": "private"}
     assert Home(keeper).state.read_bytes() == before
 
     assert routes(keeper) == {"acme-*": "private"}
     assert not list(Home(keeper).changes.iterdir())
-    changes.change(keeper, changes.remove_route, pattern="acme-*")
+    changes.change(keeper, remove_route, pattern="acme-*")
     assert routes(one) == routes(two) == {}
 
 
@@ -206,7 +207,7 @@ def test_a_guest_has_the_newest_rules_of_the_team(keeper: Path) -> None:
 
 def test_a_guest_may_lose_its_copy_but_does_not_run_without_the_original(keeper: Path) -> None:
     guest = guest_of(keeper, "guest")
-    changes.change(keeper, changes.set_route, pattern="acme", source="private")
+    changes.change(keeper, set_route, pattern="acme", source="private")
     routes(guest)
     Home(guest).state.unlink()
     assert routes(guest) == {"acme": "private"}

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.protocols import PageFetcher
     from dpip.cli.additions import DoctorReport, ToolRun
-    from dpip.client.ipc.admin import Admin
-    from dpip.client.ipc.process import RunningNode
+    from dpip.ipc.admin import Admin
+    from dpip.ipc.process import RunningNode
     from dpip.ipfs import CID
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings

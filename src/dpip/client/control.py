@@ -58,10 +58,11 @@ from dpip.base.system.processes import (
     start_time,
 )
 from dpip.base.timeouts import Timeouts
-from dpip.client.ipc.admin import RESTART_HINT, Admin, connect, connect_without_proof
-from dpip.client.ipc.messages import request
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.process import (
+from dpip.home import Home, prepare
+from dpip.ipc.admin import RESTART_HINT, Admin, connect, connect_without_proof
+from dpip.ipc.messages import request
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import (
     STARTED_WITH,
     RunningNode,
     attempts,
@@ -73,7 +74,6 @@ from dpip.client.ipc.process import (
     this_process,
     wait_for_lock,
 )
-from dpip.home import Home, prepare
 from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, from_environment, names, saved
 
 if TYPE_CHECKING:

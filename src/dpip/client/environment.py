@@ -31,9 +31,9 @@ from dpip.base.http.urls import index_root, origin
 from dpip.base.system.locks import try_lock
 from dpip.base.system.processes import is_in_foreground
 from dpip.base.system.programs import as_in_shell, find_program
-from dpip.client.certificates import DAY, ProxyCertificates, trusted
 from dpip.client.proxy_process import serving
 from dpip.home import disk_errors
+from dpip.ipc.certificates import DAY, ProxyCertificates, trusted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
-from dpip.client.ipc.admin import Admin
+from dpip.ipc.admin import Admin
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

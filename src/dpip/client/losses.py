@@ -16,7 +16,7 @@ from dpip.store.state import State, StateLost
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.client.ipc.admin import Admin
+    from dpip.ipc.admin import Admin
 
 MAX_NAMED = 3
 """Lost uploads that one line names."""

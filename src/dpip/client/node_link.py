@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
-from dpip.client.ipc.admin import Admin, connect
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.process import read_record
 from dpip.home import Home
+from dpip.ipc.admin import Admin, connect
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import read_record
 from dpip.settings import SELECT_PACKAGES, comparable
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable
 
-    from dpip.client.ipc.process import RunningNode
+    from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
 
 

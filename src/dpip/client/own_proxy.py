@@ -19,10 +19,7 @@ from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.base.invitation import Invitation
 from dpip.cache.upstream_index import is_upstream
 from dpip.client import control
-from dpip.client.certificates import ProxyCertificates
 from dpip.client.environment import in_new_folder, with_file_hosts
-from dpip.client.ipc.admin import Admin
-from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.locked_hashes import LockedHashes
 from dpip.client.node_link import NodeLink
 from dpip.client.project_indexes import NamedIndex
@@ -31,6 +28,9 @@ from dpip.client.proxy_process import in_threads
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import ToolSettings
 from dpip.home import Home
+from dpip.ipc.admin import Admin
+from dpip.ipc.certificates import ProxyCertificates
+from dpip.ipc.relay_protocol import plan_headers
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
 from dpip.store.routing_table import routes_at
 
@@ -38,9 +38,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-    from dpip.client.ipc.process import RunningNode
     from dpip.client.locked_hashes import Pins
     from dpip.client.proxy import Origin
+    from dpip.ipc.process import RunningNode
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
 

@@ -13,8 +13,8 @@ from dpip.base.http.pip_config import settings_on
 from dpip.base.http.urls import index_root
 from dpip.base.system.places import pdm_configuration, uv_configuration
 from dpip.client.command_files import ToolCommand, read_text
-from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.client.processes import may_start
+from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.resolver.project_files import TABLES, TomlDocument, declared_indexes, indexes_in, login_of
 
 MAX_INDEXES = 32

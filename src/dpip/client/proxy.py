@@ -37,12 +37,12 @@ from urllib.parse import unquote, urljoin
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, origin
-from dpip.client.ipc.admin import connect
 from dpip.client.locked_hashes import LockedHashes
 from dpip.client.named_files import NamedFile, NamedFiles
 from dpip.client.project_indexes import NamedIndex
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import ToolSettings
+from dpip.ipc.admin import connect
 from dpip.simple.names import normalize, project_from_filename
 
 Origin = tuple[str, str, int]

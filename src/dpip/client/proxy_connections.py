@@ -20,7 +20,10 @@ from urllib.parse import unquote, urlsplit
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import ONLY_CACHED, REDIRECTS, origin
 from dpip.base.system.sockets import client_commands, send_together
-from dpip.client.ipc.relay_protocol import (
+from dpip.client.processes import package_tool
+from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
+from dpip.client.proxy_report import OWN_NODE, ProxyReport
+from dpip.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
     LOCKED_HASHES,
@@ -31,9 +34,6 @@ from dpip.client.ipc.relay_protocol import (
     WITHHELD_RELEASES,
     RelayContext,
 )
-from dpip.client.processes import package_tool
-from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
-from dpip.client.proxy_report import OWN_NODE, ProxyReport
 
 if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings

@@ -32,8 +32,8 @@ if sys.platform == "linux":
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from dpip.client.certificates import ProxyCertificates
     from dpip.client.proxy import Proxy
+    from dpip.ipc.certificates import ProxyCertificates
 
 CHECK_INTERVAL = 1.0
 """Seconds between searches for programs that have outlived their command."""

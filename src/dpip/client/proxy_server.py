@@ -18,8 +18,8 @@ from dpip.client.proxy_connections import is_tool, serve_index, serve_plain, ser
 from dpip.client.proxy_messages import ProxiedRequest, own_response
 
 if TYPE_CHECKING:
-    from dpip.client.certificates import ProxyCertificates
     from dpip.client.proxy import Proxy
+    from dpip.ipc.certificates import ProxyCertificates
 
 MAX_CONNECTIONS = 512
 ACCEPT_PAUSE = 0.05

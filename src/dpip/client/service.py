@@ -16,9 +16,9 @@ from dpip.base.http.pip_config import with_absolute_paths
 from dpip.base.system import services
 from dpip.base.system.places import PIP_FILE, default_home
 from dpip.client.control import stop
-from dpip.client.ipc.process import read_record
 from dpip.client.uv_caches import caches_of_user, default_cache, known_caches
 from dpip.home import Home, prepare
+from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

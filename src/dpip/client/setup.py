@@ -42,7 +42,6 @@ from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.system.places import environment_program, poetry_folder, uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.client import shell_files
-from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.client.plain_tools import (
     FIRST_UV,
     FIRST_UV_TEXT,
@@ -60,6 +59,7 @@ from dpip.client.plain_tools import (
 )
 from dpip.client.project_indexes import PROXIED_INDEX, read_toml, rows, uv_documents
 from dpip.client.target_environment import is_ours
+from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.settings import PUBLIC_HOSTS
 
 if TYPE_CHECKING:

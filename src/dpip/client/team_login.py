@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 
 from dpip.base.config_lines import add_more, append, restore
 from dpip.base.system.places import uv_configuration
-from dpip.client.ipc.owner import with_token
 from dpip.client.project_indexes import PROXIED_INDEX
 from dpip.client.setup import ConfigChange, poetry_file, read, toml_change
+from dpip.ipc.owner import with_token
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -7,7 +7,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.handlers.requests import GET
-from dpip.client.changes import remove_route, set_route
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.policy import Access, Policy, Route
 from dpip.node.access.sessions import answer_proof, open_page
@@ -23,6 +22,7 @@ from dpip.node.relay.relay import Relay
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_home import SharedHome
 from dpip.simple.server import JsonResponses, redirect_to_root
+from dpip.store.route_changes import remove_route, set_route
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp

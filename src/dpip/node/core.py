@@ -12,7 +12,7 @@ from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
 from dpip.cache.files.traffic import Traffic
-from dpip.client.ipc.owner import Owner
+from dpip.ipc.owner import Owner
 from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.admin.operations import StateChanges

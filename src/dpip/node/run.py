@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 from dpip.base.errors import AlreadyRunning
 from dpip.base.system.allocator import use_one_heap
 from dpip.base.system.processes import on_stop_request
-from dpip.client.ipc import process
-from dpip.client.ipc.process import home_lock
 from dpip.home import Home
+from dpip.ipc import process
+from dpip.ipc.process import home_lock
 from dpip.node.http.server import serve
 from dpip.node.monitoring.logs import logging_to
 from dpip.settings import load

@@ -14,8 +14,8 @@ from tests.waiting import until
 
 from dpip.base.system.places import PYTHON
 from dpip.base.system.processes import request_stop
-from dpip.client.ipc.process import read_record
 from dpip.home import Home
+from dpip.ipc.process import read_record
 
 PATIENCE = 240.0
 

@@ -11,8 +11,8 @@ import pytest
 from dpip.base import output
 from dpip.base.system import files, locks, processes
 from dpip.base.system.programs import find_program
-from dpip.client.ipc.owner import Owner
 from dpip.home import Home, prepare
+from dpip.ipc.owner import Owner
 
 
 def written(path: Path, content: bytes) -> Path:

@@ -24,8 +24,8 @@ from tests.timeouts import STREAMING
 from tests.waiting import until
 
 from dpip.base.system import files, services
-from dpip.client.ipc.process import read_record
 from dpip.home import Home
+from dpip.ipc.process import read_record
 
 if sys.platform == "win32":
     import winreg

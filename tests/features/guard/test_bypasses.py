@@ -22,10 +22,10 @@ from tests.waiting import until
 
 from dpip.cli.main import main
 from dpip.client import control
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import RelayContext
 from dpip.features.guard.rules import Action, Ruling, Subject
 from dpip.features.guard.store import RulingLog
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.monitoring.refusals import PackageRequest
 from dpip.store.databases import Databases
 

@@ -16,7 +16,7 @@ from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 from tests.waiting import until
 
-from dpip.client.ipc.process import read_record
+from dpip.ipc.process import read_record
 
 pytestmark = pytest.mark.process
 

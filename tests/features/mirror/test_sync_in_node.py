@@ -21,9 +21,9 @@ from tests.waiting import until
 from dpip.base.errors import DpipError
 from dpip.cli.main import main
 from dpip.client import control
-from dpip.client.ipc.process import read_record
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync.sync import SyncLimits
+from dpip.ipc.process import read_record
 from dpip.node.admin.application import answer_admin
 from dpip.settings import Settings
 

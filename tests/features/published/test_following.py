@@ -24,9 +24,9 @@ from dpip.base.errors import DpipError, UsageError
 from dpip.cli.commands.pip import environment_through_node
 from dpip.cli.main import main
 from dpip.client import control
-from dpip.client.ipc.relay_protocol import RELAY
 from dpip.client.proxy_report import ProxyReport
 from dpip.features.published.comparison import IndexComparison
+from dpip.ipc.relay_protocol import RELAY
 from dpip.simple.model import File
 
 pytestmark = pytest.mark.process

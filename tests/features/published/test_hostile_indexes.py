@@ -15,11 +15,11 @@ from tests.simple.fixture_index import Archive, sdist, wheel
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.cli.main import main
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import tree
 from dpip.features.published.indexes import Subscription
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 from dpip.ipfs.unixfs.directory import Directory

@@ -19,8 +19,8 @@ from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.client.ipc.process import read_record
 from dpip.home import Home
+from dpip.ipc.process import read_record
 from dpip.ipfs import ipns
 from dpip.ipfs.cid import CID
 from dpip.ipfs.ipns.keys import PrivateKey

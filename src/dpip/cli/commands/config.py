@@ -21,8 +21,8 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control
-from dpip.client.ipc.admin import Admin
 from dpip.home import Home, disk_errors, prepare
+from dpip.ipc.admin import Admin
 
 if TYPE_CHECKING:
     import argparse

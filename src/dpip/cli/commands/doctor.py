@@ -19,10 +19,10 @@ from dpip.cli.commands.setup import SetupRecord, port_problem
 from dpip.cli.output import print_result
 from dpip.cli.text import printable_lines
 from dpip.client import control, service
-from dpip.client.ipc.process import read_record
 from dpip.client.losses import as_problems, find_losses
 from dpip.client.setup import plain_tools, project_environment
 from dpip.home import check_format
+from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
     import argparse

@@ -266,11 +266,11 @@ def environment_through_node(
     from dpip.client import control
     from dpip.client.command_files import ToolCommand
     from dpip.client.environment import as_activated, through_node, with_file_hosts
-    from dpip.client.ipc.relay_protocol import plan_headers
     from dpip.client.named_files import named_files
     from dpip.client.project_indexes import extra_indexes, find_links
     from dpip.client.proxy import NodeAccess, Proxy
     from dpip.client.tool_settings import has_own_certificates, tool_settings
+    from dpip.ipc.relay_protocol import plan_headers
 
     loaded = settings.load(for_node=True)
     own = as_activated(words[0], {**os.environ, **variables})

@@ -33,11 +33,11 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
 from dpip.client import control, service, setup, shell_files, team_login, uv_caches
-from dpip.client.ipc.owner import Owner, with_token
-from dpip.client.ipc.process import read_record
 from dpip.client.plain_tools import FIRST_UV_TEXT, PROXY_VARIABLE
 from dpip.client.setup import FILE_STOPS, UvWay, read, write
 from dpip.home import Home, prepare
+from dpip.ipc.owner import Owner, with_token
+from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
     import argparse

@@ -16,9 +16,9 @@ from dpip.cli import command_table
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
-from dpip.client.ipc.process import read_record
 from dpip.client.losses import as_problems, find_losses
 from dpip.home import Home
+from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
     import argparse

@@ -28,7 +28,7 @@ from dpip.simple.names import normalize, project_from_filename
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
-    from dpip.client.ipc.admin import Admin
+    from dpip.ipc.admin import Admin
 
 MAX_READ = 2**16
 """Bytes that are read of a file that describes a copy."""

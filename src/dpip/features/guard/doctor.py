@@ -10,7 +10,6 @@ from dpip.base.errors import DpipError
 from dpip.cli.additions import DoctorReport
 from dpip.client import control
 from dpip.client.command_files import ToolCommand
-from dpip.client.ipc.admin import Admin
 from dpip.client.uv_caches import caches_of_command, known_caches, remember_caches
 from dpip.features.guard.copies import Fault, NodeJudge
 from dpip.features.guard.environments import remember_environments, used_environments
@@ -18,6 +17,7 @@ from dpip.features.guard.guarantees import gap_lines, gaps
 from dpip.features.guard.in_force import is_guarded
 from dpip.features.guard.installs import copies_in
 from dpip.features.guard.uv_cache import UvCache, urls_in
+from dpip.ipc.admin import Admin
 from dpip.store.routing_table import has_rules
 
 if TYPE_CHECKING:

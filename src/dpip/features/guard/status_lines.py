@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.units import format_days
 
 if TYPE_CHECKING:
-    from dpip.client.ipc.admin import Admin
+    from dpip.ipc.admin import Admin
 
 MAX_ALARMS = 10
 

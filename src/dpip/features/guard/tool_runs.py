@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.client import control
-from dpip.client.ipc.admin import Admin
 from dpip.client.processes import may_start
 from dpip.client.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
+from dpip.ipc.admin import Admin
 from dpip.resolver.project_files import hashes_in
 
 if TYPE_CHECKING:

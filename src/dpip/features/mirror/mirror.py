@@ -35,9 +35,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from dpip.client.ipc.admin import Admin
     from dpip.features.mirror.rules.config import MirrorConfig
     from dpip.features.mirror.sync.queue import Coverage
+    from dpip.ipc.admin import Admin
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
 

@@ -9,14 +9,14 @@ from dpip.base.errors import UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.cache.upstream_index import is_of_one_command, is_upstream, lacks_connection
 from dpip.client import control
-from dpip.client.ipc.admin import Admin
-from dpip.client.ipc.process import read_record
 from dpip.features.team.status import ensure_current
+from dpip.ipc.admin import Admin
+from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.client.ipc.process import RunningNode
+    from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
 
 

@@ -17,11 +17,11 @@ from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.client import control
-from dpip.client.ipc.process import read_record
 from dpip.features.peers.news.trust import key_hash, key_hashes
 from dpip.features.peers.peer import PeerStatus
 from dpip.features.peers.status import KoiState, NoNetworkState
 from dpip.home import Home, check_format
+from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
     import argparse

@@ -28,13 +28,13 @@ from dpip.base.http.pip_config import (
 from dpip.base.http.urls import index_root, location_of, origin
 from dpip.base.invitation import Invitation
 from dpip.client import control
-from dpip.client.ipc.process import read_record
 from dpip.client.named_files import as_requested
 from dpip.client.project_indexes import MAX_INDEXES
 from dpip.features.guard.catalogs import Guards
 from dpip.features.guard.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import NoticeKind
 from dpip.features.prefetch.build_needs import BUILD_FILES, BuildNeeds, build_needs
+from dpip.ipc.process import read_record
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.search.facts import (

@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.system.databases import rename_damaged, salvage
 from dpip.base.system.files import sync_folder
-from dpip.client.ipc.process import home_lock
 from dpip.features.private.packages import PrivatePackages, format_time
 from dpip.home import Home, disk_errors
+from dpip.ipc.process import home_lock
 from dpip.simple.archive_metadata import describe
 from dpip.simple.model import File
 from dpip.simple.names import project_from_filename

@@ -21,11 +21,11 @@ from filelock import FileLock, Timeout
 from dpip.base.errors import DpipError, UsageError
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
-from dpip.client.ipc.process import read_record
 from dpip.features.published.indexes import PUBLISHED, UNFINISHED, Subscription, ipns_names
 from dpip.features.published.ipfs_content import keys, records
 from dpip.features.published.keep import WHOLE
 from dpip.home import Home
+from dpip.ipc.process import read_record
 from dpip.ipfs import RAW, FailoverBlockstore, inline, unixfs
 from dpip.ipfs.disk import PARTIAL, PIN, ArchiveBlockstore
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound

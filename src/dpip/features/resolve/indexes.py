@@ -29,10 +29,10 @@ from dpip.base.http.pip_config import (
 )
 from dpip.base.http.urls import index_root, local_path, without_credentials
 from dpip.cache.upstream_index import upstream_of
-from dpip.client.ipc.process import read_record
 from dpip.client.target_environment import target_python
 from dpip.features.guard.in_force import is_guarded
 from dpip.home import Home
+from dpip.ipc.process import read_record
 from dpip.resolver import BuildOptions, IndexConfig, ProxyKind
 from dpip.store import routing_table
 

@@ -22,8 +22,8 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedLogin
 from dpip.base.http.pip_config import connection_settings
-from dpip.client.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.features.team import protocol
+from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.repository import NodeRefused, UpstreamUnavailable
 

@@ -16,11 +16,11 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands import config
 from dpip.cli.output import Table, print_result
 from dpip.client import changes, control
-from dpip.client.ipc.admin import Admin
 from dpip.features.team.overview import TeamOverview, about_members
 from dpip.features.team.recovery import pending, resume_team
 from dpip.features.team.status import attention_lines, team_lines
 from dpip.home import Home
+from dpip.ipc.admin import Admin
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:

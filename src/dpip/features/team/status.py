@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import DpipError
 from dpip.cli.additions import DoctorReport
 from dpip.client import control
-from dpip.client.ipc.admin import Admin
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
+from dpip.ipc.admin import Admin
 from dpip.store.restores import RESUME_HINT, WAITING
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dpip.client.ipc.process import RunningNode
+    from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
 
 VARIABLE = "DPIP_TEAM"

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 from dpip import settings
 from dpip.cli.arguments import add_json
 from dpip.client import control
-from dpip.client.ipc.owner import Owner
 from dpip.features.team.commands import own_url
+from dpip.ipc.owner import Owner
 
 if TYPE_CHECKING:
     import argparse

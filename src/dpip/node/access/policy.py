@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.base.handlers.responses import Handler
-    from dpip.client.ipc.owner import Owner
+    from dpip.ipc.owner import Owner
     from dpip.ipfs import Blockstore
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.rules import ReleaseRules

@@ -17,7 +17,7 @@ from starlette.responses import Response
 
 from dpip.base.handlers.requests import header
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
-from dpip.client.ipc.relay_protocol import PUBLIC_ONLY
+from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
 from dpip.node.access.access_control import CROSS_SITE, Readers
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.base.handlers.responses import Handler
-    from dpip.client.ipc.owner import Owner
+    from dpip.ipc.owner import Owner
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry

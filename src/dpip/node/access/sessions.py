@@ -12,14 +12,14 @@ from starlette.responses import PlainTextResponse, Response
 from dpip.base.handlers.requests import header
 from dpip.base.http.node_proof import PROOF, proof
 from dpip.base.system.sockets import is_other_user
-from dpip.client.ipc.owner import SESSION_TIME
-from dpip.client.ipc.process import this_process
+from dpip.ipc.owner import SESSION_TIME
+from dpip.ipc.process import this_process
 from dpip.simple.upload import token_from_header
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-    from dpip.client.ipc.owner import Owner
+    from dpip.ipc.owner import Owner
 
 
 async def answer_proof(owner: Owner, request: Request) -> Response:

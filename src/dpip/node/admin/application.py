@@ -1,4 +1,4 @@
-"""`/admin/`: HTTP for the admin API. `client/ipc/admin.py` describes the protocol."""
+"""`/admin/`: HTTP for the admin API. `ipc/admin.py` describes the protocol."""
 
 from __future__ import annotations
 

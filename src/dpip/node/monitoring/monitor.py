@@ -11,7 +11,7 @@ from starlette.requests import Request
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import open_resources
 from dpip.base.handlers.responses import ErrorResponse
-from dpip.client.ipc.relay_protocol import PASS_THROUGH
+from dpip.ipc.relay_protocol import PASS_THROUGH
 from dpip.node.access.error_answers import error_response, stopping_poetry
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dpip.base.errors import DpipError
-from dpip.client.ipc.relay_protocol import PASS_THROUGH
+from dpip.ipc.relay_protocol import PASS_THROUGH
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 
 

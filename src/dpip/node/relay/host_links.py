@@ -26,7 +26,7 @@ import msgspec
 
 from dpip.base.handlers.requests import base_path, header
 from dpip.base.http.urls import location_of, may_hold_token, without_credentials
-from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS, RELAY, RelayContext
+from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS, RELAY, RelayContext
 from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex, PrivateIndexNotNamed
 from dpip.simple.codecs import served_urls
 from dpip.simple.page import LOCKED_FILES, LockedFiles

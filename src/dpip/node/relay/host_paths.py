@@ -20,7 +20,7 @@ from urllib.parse import unquote
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
-from dpip.client.ipc.relay_protocol import FOLLOWED_PROJECT
+from dpip.ipc.relay_protocol import FOLLOWED_PROJECT
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.access.sessions import has_token
 from dpip.node.default_indexes import JSON_API

@@ -29,7 +29,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import connection_settings
 from dpip.base.http.urls import REDIRECTS, location_of
 from dpip.cache.pages.clients import IndexRefusal
-from dpip.client.ipc.relay_protocol import RelayContext
+from dpip.ipc.relay_protocol import RelayContext
 from dpip.ipfs.archive import is_sha256
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors

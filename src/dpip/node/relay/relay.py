@@ -27,8 +27,8 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.urls import index_root, location_of, origin
-from dpip.client.certificates import keep_certificate
-from dpip.client.ipc.relay_protocol import RELAY, RelayContext
+from dpip.ipc.certificates import keep_certificate
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.default_indexes import SAMPLE, origins_of_files, project_in_json_api
 from dpip.node.extended_pages import ExtendedPages

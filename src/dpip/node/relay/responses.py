@@ -13,7 +13,7 @@ from starlette.responses import Response
 from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import ErrorResponse
-from dpip.client.ipc.relay_protocol import OLDER_PAGE, ROUTED, WITHHELD_RELEASES
+from dpip.ipc.relay_protocol import OLDER_PAGE, ROUTED, WITHHELD_RELEASES
 from dpip.node.relay.errors import NotOnThisIndex, OtherSource
 from dpip.simple.codecs import encode_html_page, encode_json_page
 from dpip.simple.page import PageResponse

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from dpip.base.handlers.requests import header
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.urls import origin
-from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION, LOCKED_HASHES
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, LOCKED_HASHES
 from dpip.simple.client import ACCEPT
 from dpip.simple.page import Freshness, LockedFiles
 from dpip.simple.server import METADATA_SUFFIX, freshness_of
@@ -19,7 +19,7 @@ from dpip.simple.server import METADATA_SUFFIX, freshness_of
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-    from dpip.client.ipc.relay_protocol import RelayContext
+    from dpip.ipc.relay_protocol import RelayContext
     from dpip.simple.page import PageResponse
 
 _LINK_WITH_LOGIN = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")

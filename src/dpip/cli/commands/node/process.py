@@ -15,9 +15,9 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control
-from dpip.client.ipc.admin import Admin, NodeUnreachable
-from dpip.client.ipc.process import RunningNode, is_locked, read_record
 from dpip.home import Home
+from dpip.ipc.admin import Admin, NodeUnreachable
+from dpip.ipc.process import RunningNode, is_locked, read_record
 
 _FLAGS = ("home", "host", "port", "index_url", "offline", "name", "first_contact")
 

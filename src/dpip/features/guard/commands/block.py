@@ -21,7 +21,6 @@ from dpip.base.quantities import parse_duration
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import print_result
 from dpip.client import changes
-from dpip.client.ipc.admin import Admin
 from dpip.features.guard.rules import (
     MAX_REASON,
     Action,
@@ -33,6 +32,7 @@ from dpip.features.guard.rules import (
 )
 from dpip.features.guard.store import RulingLog, add_ruling
 from dpip.home import Home
+from dpip.ipc.admin import Admin
 from dpip.store import restores
 from dpip.store.databases import Databases
 

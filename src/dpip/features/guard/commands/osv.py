@@ -12,9 +12,9 @@ from dpip.base.http.urls import without_credentials
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.client.ipc.admin import Admin
 from dpip.features.guard import feeds
 from dpip.features.guard.advisories import NoOsvData
+from dpip.ipc.admin import Admin
 
 if TYPE_CHECKING:
     import argparse

@@ -14,9 +14,9 @@ from dpip.base.errors import UsageError
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
-from dpip.client.ipc.admin import Admin
 from dpip.features.guard.environments import remember_environments, used_environments, uv_tools
 from dpip.features.guard.rules import Subject, moment, short_line
+from dpip.ipc.admin import Admin
 from dpip.resolver.packing import launcher_cache
 from dpip.simple.repository import FileNotFound
 

@@ -12,9 +12,9 @@ from dpip.cache.configured import ConfiguredIndex
 from dpip.cli.streams import print_summary
 from dpip.client import changes
 from dpip.client.control import restart_if_outdated
-from dpip.client.ipc.admin import Admin
 from dpip.features.private.changes import extend_project, own_name, undo_extension
 from dpip.features.private.public_names import has_project
+from dpip.ipc.admin import Admin
 from dpip.simple.routing import PRIVATE
 from dpip.store.databases import Databases
 

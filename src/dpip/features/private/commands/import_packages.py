@@ -14,12 +14,12 @@ from dpip.cache.configured import ConfiguredIndex
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.client import changes, control
-from dpip.client.ipc.admin import Admin
 from dpip.features.private.changes import extend_project
 from dpip.features.private.commands.extend import require_at_upstream
 from dpip.features.private.import_source import ImportSource
 from dpip.features.private.importing import PackageImporter, ProjectResult, choose_projects
 from dpip.features.private.public_names import NOT_CHECKED, listed_by, ways_on
+from dpip.ipc.admin import Admin
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 

@@ -16,6 +16,7 @@ from dpip.cli.streams import print_summary
 from dpip.client import changes
 from dpip.simple.routing import PRIVATE, TEAM, Routes, shown_routes
 from dpip.store.databases import Databases
+from dpip.store.route_changes import remove_route, set_route
 
 if TYPE_CHECKING:
     import argparse
@@ -42,16 +43,14 @@ def run(args: argparse.Namespace) -> int:
     user = changes.user_name()
     if args.action == "set":
         source = without_credentials(args.source)
-        if changes.change(
-            home, changes.set_route, pattern=args.pattern, source=args.source, user=user
-        ):
+        if changes.change(home, set_route, pattern=args.pattern, source=args.source, user=user):
             print_summary(f"Routed {args.pattern} to {source}")
         else:
             sys.stderr.write(f"Nothing has changed: {args.pattern} is already routed to {source}\n")
         if args.source != PRIVATE:
             _warn_of_uploads(home, args.pattern)
     elif args.action == "remove":
-        changes.change(home, changes.remove_route, pattern=args.pattern, user=user)
+        changes.change(home, remove_route, pattern=args.pattern, user=user)
         print_summary(f"Removed the route of {args.pattern}")
         _warn_of_uploads(home, args.pattern)
     else:

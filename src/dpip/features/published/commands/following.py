@@ -18,12 +18,12 @@ from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress
 from dpip.client import control
-from dpip.client.ipc.process import read_record
 from dpip.features.published import kubo, reading
 from dpip.features.published import refresh_heads as refresh
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.keep import release
 from dpip.home import Home, prepare
+from dpip.ipc.process import read_record
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
 

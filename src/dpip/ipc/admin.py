@@ -16,16 +16,16 @@ from urllib.parse import urlencode, urlsplit
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.node_proof import NotOurNode, require_proof
 from dpip.base.timeouts import Timeouts
-from dpip.client.ipc.messages import request
-from dpip.client.ipc.owner import Owner
-from dpip.client.ipc.process import attempts, is_locked, read_record, resume_if_suspended
+from dpip.ipc.messages import request
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import attempts, is_locked, read_record, resume_if_suspended
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
-    from dpip.client.ipc.messages import NodeResponse
-    from dpip.client.ipc.process import RunningNode
+    from dpip.ipc.messages import NodeResponse
+    from dpip.ipc.process import RunningNode
 
 TIMEOUT = 60.0
 """Seconds to wait for an answer. `who-has` waits for the members of a team."""

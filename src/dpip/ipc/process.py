@@ -20,8 +20,8 @@ from dpip.base.errors import AlreadyRunning, HomeNotWritable
 from dpip.base.system.files import open_shared, remove, replace
 from dpip.base.system.locks import is_held, try_lock
 from dpip.base.system.processes import is_suspended, resume, start_time
-from dpip.client.ipc.code import code_digest, code_state
 from dpip.home import Home, disk_errors, prepare
+from dpip.ipc.code import code_digest, code_state
 from dpip.settings import Settings, digests
 
 STARTED_WITH = "DPIP_STARTED_WITH"

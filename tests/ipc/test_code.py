@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.client.ipc import code
+from dpip.ipc import code
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from dpip.client.ipc.messages import MAX_HEAD, NodeResponse
+from dpip.ipc.messages import MAX_HEAD, NodeResponse
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
