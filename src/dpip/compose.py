@@ -1,25 +1,36 @@
-"""The composition root: builds the core of a node, then each feature, and lists what they add.
+"""The composition root: builds a node in four steps, each from what the earlier ones have made.
 
-Besides the table of commands and the Python API, only this module names features. Without any of
-them, a node is `Node(NodeCore(settings, stores), Extensions())`.
+1. `Foundation`: the stores, and which names and files are private.
+2. `Index`, with the sources of packages that features have: uploads, the team, followed indexes.
+3. `NodeCore`, with the rules, filters and peers on the way of pages and files.
+4. `Node`, with the routes, operations and background tasks of each feature's service.
+
+So every object is complete when it is made. Besides the table of commands and the Python API, only
+this module names features. `tests/node/test_without_features.py` builds a node without any.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dpip.features.guard.release_rules import GuardRules
 from dpip.features.guard.service import GuardService
-from dpip.features.mirror.layer import MirrorLayer
+from dpip.features.mirror.layer import MirrorExplainer, MirrorLayer
 from dpip.features.mirror.operations import NodeSync
 from dpip.features.peers.discovery.koi import PeerGraph
 from dpip.features.peers.koi_node import KoiConnection
-from dpip.features.peers.service import PeersService
-from dpip.features.private.service import PrivateService
+from dpip.features.peers.service import PeerSources, PeersService
+from dpip.features.private.service import PrivateService, PrivateSource
+from dpip.features.published.layer import FollowedLayer, SnapshotFilter
 from dpip.features.published.service import PublishedService
-from dpip.features.team.service import TeamService, choose_team
+from dpip.features.team.service import TeamService, TeamSource, choose_team
 from dpip.features.web.service import WebService
 from dpip.node.core import NodeCore
-from dpip.node.extensions import Extensions
+from dpip.node.default_indexes import DefaultIndexes
+from dpip.node.extensions import CacheExtensions, ServerExtensions
+from dpip.node.foundation import Foundation
+from dpip.node.index import Index
 from dpip.node.lifecycle import Node
 from dpip.store.stores import Stores
 
@@ -29,35 +40,25 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Features:
-    """The features that have a part in a running node."""
+    """The services of the features that have a part in a running node."""
 
-    def __init__(self, core: NodeCore) -> None:
-        # The KOI node starts later than all who use it, and they ask here whether it runs.
-        koi = KoiConnection()
-        graph = PeerGraph(lambda: koi.node, core.settings)
-        self.published = PublishedService(core, graph)
-        self.guard = GuardService(core, koi)
-        self.peers = PeersService(
-            core,
-            koi,
-            graph,
-            rules=self.guard.rules,
-            verdicts=self.guard.news.handler,
-            heads=self.published.heads,
-        )
-        self.team = TeamService(core, self.guard, self.peers.koi_node.key)
-        self.web = WebService(core, self.guard, self.peers, self.team)
-        self.private = PrivateService(core)
-        self.mirror = MirrorLayer(core)
+    guard: GuardService
+    peers: PeersService
+    published: PublishedService
+    private: PrivateService
+    team: TeamService
+    web: WebService
+    mirror: MirrorExplainer
 
 
 class CompleteNode(Node):
     """A node with all features."""
 
-    def __init__(self, core: NodeCore, launch: Launch | None) -> None:
-        self.features = Features(core)
-        super().__init__(core, _extensions(core, self.features), launch)
+    def __init__(self, core: NodeCore, features: Features, launch: Launch | None) -> None:
+        self.features = features
+        super().__init__(core, _server_extensions(core, features), launch)
 
 
 def build(
@@ -67,31 +68,67 @@ def build(
 
     `supervisor` decides when the background tasks run; by default, each on its own schedule.
     """
+    # 1. The stores
     stored = Stores(settings.home)
     choose_team(settings, stored)
-    return CompleteNode(NodeCore(settings, stored, supervisor), launch)
+    foundation = Foundation(settings, stored)
+    # The KOI node starts later than all who use it, and they ask here whether it runs.
+    koi = KoiConnection()
+    graph = PeerGraph(lambda: koi.node, settings)
+
+    # 2. Where packages come from
+    uploads = PrivateSource(foundation)
+    team_source = TeamSource(foundation)
+    mirror = MirrorLayer(stored)
+    followed = FollowedLayer(foundation, graph, uploads.named.pages)
+    index = Index(
+        foundation, named_sources=[uploads.named, team_source.named], layers=[mirror, followed]
+    )
+    defaults = DefaultIndexes(foundation, index)
+
+    # 3. The way of pages and files
+    rules = GuardRules(foundation, index)
+    peer_sources = PeerSources(foundation, index, defaults, rules, graph)
+    extensions = CacheExtensions(
+        page_copies=team_source.copies,
+        page_filters=[SnapshotFilter(followed, index, rules), rules.page_filter],
+        file_sources=[peer_sources.exchange, *team_source.copies],
+        peers=peer_sources.network,
+        metadata_peers=peer_sources.exchange.metadata,
+        remote_files=[peer_sources.exchange, followed],
+        file_names=peer_sources.file_names,
+        rules=rules,
+        reader_tokens=[uploads.is_token],
+    )
+    core = NodeCore(foundation, index, defaults, extensions, supervisor)
+
+    # 4. The services
+    published = PublishedService(core, followed)
+    guard = GuardService(core, rules, koi)
+    peers = PeersService(
+        core, peer_sources, koi, verdicts=guard.news.handler, heads=published.heads
+    )
+    team = TeamService(core, team_source, guard, peers.koi_node.key)
+    features = Features(
+        guard=guard,
+        peers=peers,
+        published=published,
+        private=PrivateService(core, uploads),
+        team=team,
+        web=WebService(core, guard, peers, team),
+        mirror=MirrorExplainer(core, mirror),
+    )
+    return CompleteNode(core, features, launch)
 
 
-def _extensions(core: NodeCore, features: Features) -> Extensions:
+def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
     private, guard, published = features.private, features.guard, features.published
-    peers, team, mirror, web = features.peers, features.team, features.mirror, features.web
-    followed = published.followed
-    sync = NodeSync(core, followed)
-    return Extensions(
-        page_sources=[private.source, *team.page_sources],
-        upstream_layers=[mirror, followed],
-        page_copies=team.copies,
-        page_filters=[followed, guard.page_filter],
-        file_sources=[peers.exchange, *team.copies],
-        peers=peers.network,
-        metadata_peers=peers.exchange.metadata,
-        remote_files=[peers.exchange, followed],
-        file_names=peers.file_names,
-        remote_blocks=published.remote_blocks,
-        rules=guard.rules,
-        reader_tokens=[private.is_token],
-        before_packages=team.before_packages,
+    peers, team, web = features.peers, features.team, features.web
+    sync = NodeSync(core, published.followed)
+    return ServerExtensions(
         routes=[*private.routes, *published.routes, *peers.routes, *team.routes, *web.routes],
+        remote_blocks=published.remote_blocks,
+        before_packages=team.before_packages,
         questions={**guard.questions, **peers.questions, **team.questions, **sync.questions},
         changes={
             **private.changes,
@@ -100,7 +137,7 @@ def _extensions(core: NodeCore, features: Features) -> Extensions:
             **team.changes,
             **sync.changes,
         },
-        live_settings={("followed_indexes",): followed.follow, **peers.live_settings},
-        explainers=[guard, followed, mirror, team, peers],
+        live_settings={("followed_indexes",): published.follow, **peers.live_settings},
+        explainers=[guard, published.followed, features.mirror, team, peers],
         services=[guard, peers, published, private, team, web],
     )

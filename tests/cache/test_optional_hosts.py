@@ -14,9 +14,8 @@ from dpip.simple.repository import NoResponse, UpstreamUnavailable
 
 
 def host(*, is_optional: bool = True, **timeouts: float) -> outages.HostHealth:
-    health = outages.HostHealth(patient(**timeouts))
+    health = outages.HostHealth(patient(**timeouts), lambda: is_optional)
     health.address = "https://index.example/simple/", ConnectionSettings()
-    health.is_optional = lambda: is_optional
     return health
 
 

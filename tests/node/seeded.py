@@ -21,7 +21,7 @@ from tests.waiting import until
 from dpip.cache.files.traffic import MissReason, Traffic
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.node.core import TRAFFIC_MARK
+from dpip.node.foundation import TRAFFIC_MARK
 from dpip.store.catalog.catalog import Catalog
 
 MIRRORED = ("attrs", "cffi", "h11", "idna", "markupsafe", "multidict", "platformdirs", "yarl")

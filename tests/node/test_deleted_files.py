@@ -258,7 +258,7 @@ def test_the_first_claim_does_not_take_a_name(index: FixtureIndex, home: Path) -
         del index.projects["demo"]
         assert page(running.url, "demo") is None
         for file in files:
-            assert "steals keys" in str(running.node.core.pages.deleted.rules.refusal(file))
+            assert "steals keys" in str(running.node.core.rules.refusal(file))
 
 
 def test_pinning_a_project_adopts_no_file_that_only_a_lock_file_names(

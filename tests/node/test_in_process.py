@@ -13,7 +13,7 @@ from tests.node.nodes import LocalNode, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.node.core import TRAFFIC_MARK
+from dpip.node.foundation import TRAFFIC_MARK
 
 pytestmark = pytest.mark.process
 LAMP = wheel("lamp", "1.0")

@@ -23,14 +23,20 @@ sys.modules["dpip.features"] = sys.modules["dpip.compose"] = None  # importing t
 from dpip import settings
 from dpip.node.admin.settings import Launch
 from dpip.node.core import NodeCore
-from dpip.node.extensions import Extensions
+from dpip.node.default_indexes import DefaultIndexes
+from dpip.node.extensions import CacheExtensions, ServerExtensions
+from dpip.node.foundation import Foundation
+from dpip.node.index import Index
 from dpip.node.lifecycle import Node
 from dpip.node.run import run
 from dpip.store.stores import Stores
 
 
 def build(config, launch):
-    return Node(NodeCore(config, Stores(config.home)), Extensions(), launch)
+    foundation = Foundation(config, Stores(config.home))
+    index = Index(foundation)
+    core = NodeCore(foundation, index, DefaultIndexes(foundation, index), CacheExtensions())
+    return Node(core, ServerExtensions(), launch)
 
 
 flags = {"home": sys.argv[1], "index_url": sys.argv[2], "port": 0}

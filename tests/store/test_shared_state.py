@@ -28,7 +28,7 @@ from dpip.compose import build
 from dpip.features.team.overview import TeamOverview
 from dpip.features.team.stored_rules import Teams, leave_team
 from dpip.home import Home
-from dpip.node.core import TRAFFIC_MARK
+from dpip.node.foundation import TRAFFIC_MARK
 from dpip.settings import Settings
 from dpip.store import shared_state
 from dpip.store.databases import Databases

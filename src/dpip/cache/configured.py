@@ -62,7 +62,8 @@ class ConfiguredIndex:
 
     A project for which `is_private` is true is never requested to check on the index. With
     `offline`, no page is requested. The index of a route takes no page from another host, and its
-    login does not concern `sharing`.
+    login does not concern `sharing`. While `is_optional` returns true, the caller can do without
+    the index, and so does not wait for one that cannot be reached.
     """
 
     def __init__(
@@ -70,11 +71,12 @@ class ConfiguredIndex:
         settings: Settings,
         *,
         is_private: Callable[[str], bool] = lambda _: False,
+        is_optional: Callable[[], bool] = lambda: False,
         offline: bool = False,
         is_route: bool = False,
     ) -> None:
         self.sharing = UpstreamSharing(settings)
-        self.health = HostHealth(settings.timeouts)
+        self.health = HostHealth(settings.timeouts, is_optional)
         self.is_offline = offline
         self._is_route = is_route
         self._settings = settings

@@ -49,7 +49,7 @@ LOOK_PAUSE = 30.0
 class HostHealth:
     """What recent requests have shown about one host. Times are those of the monotonic clock."""
 
-    def __init__(self, timeouts: Timeouts) -> None:
+    def __init__(self, timeouts: Timeouts, is_optional: Callable[[], bool] = lambda: False) -> None:
         self._timeouts = timeouts
         self.address: tuple[str, ConnectionSettings] | None = None
         """A URL of the host and how it is reached; None for a source without a host."""
@@ -63,7 +63,7 @@ class HostHealth:
         """Whether such a task asks until the host answers. Otherwise failures are forgotten."""
         self.recoveries = 0
         """How often that task has found the host back."""
-        self.is_optional: Callable[[], bool] = lambda: False
+        self.is_optional = is_optional
         """Returns whether the node is meant to work without the host."""
         self._answered_at = self._failed_at = -inf
         self._down_since: float | None = None

@@ -32,13 +32,13 @@ if TYPE_CHECKING:
     from dpip.node.admin.application import Operations
     from dpip.node.admin.settings import Launch
     from dpip.node.core import NodeCore
-    from dpip.node.extensions import Extensions
+    from dpip.node.extensions import ServerExtensions
 
 
 class NodeApplication:
     """Builds the handlers of a node. `asgi` answers for all its `routes`."""
 
-    def __init__(self, core: NodeCore, extensions: Extensions, launch: Launch) -> None:
+    def __init__(self, core: NodeCore, extensions: ServerExtensions, launch: Launch) -> None:
         self._core = core
         self._extensions = extensions
         self._stats = RequestStats(traffic=core.traffic)
@@ -48,7 +48,7 @@ class NodeApplication:
             core.access,
             core.owner,
             core.pages,
-            rules=extensions.rules,
+            rules=core.rules,
             remote_blocks=extensions.remote_blocks,
             before_packages=[self.shared_home.require_current, *extensions.before_packages],
         )

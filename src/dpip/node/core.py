@@ -6,32 +6,26 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from dpip.base.http.public_hosts import PublicHosts
 from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
-from dpip.cache.files.traffic import Traffic
 from dpip.ipc.owner import Owner
 from dpip.ipfs.archive import SharedArchiveStore
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.admin.operations import StateChanges
-from dpip.node.default_indexes import DefaultIndexes
-from dpip.node.index import Index
 from dpip.node.losses import LossWatch
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.node.pages import Pages
 from dpip.node.readiness import Readiness
-from dpip.node.rules import ReleaseRules
 from dpip.node.supervisor import Supervisor
-from dpip.store.stores import save_index_url
 
 if TYPE_CHECKING:
     from dpip.cache.files.sources import BlobSource
-    from dpip.settings import Settings
-    from dpip.store.stores import Stores
-
-TRAFFIC_MARK = "traffic"
+    from dpip.node.default_indexes import DefaultIndexes
+    from dpip.node.extensions import CacheExtensions
+    from dpip.node.foundation import Foundation
+    from dpip.node.index import Index
 
 
 class NodeCore:
@@ -41,12 +35,16 @@ class NodeCore:
     """
 
     def __init__(
-        self, settings: Settings, stored: Stores, supervisor: Supervisor | None = None
+        self,
+        foundation: Foundation,
+        index: Index,
+        defaults: DefaultIndexes,
+        extensions: CacheExtensions,
+        supervisor: Supervisor | None = None,
     ) -> None:
-        catalog, archives = stored.catalog, stored.contents.files
-        save_index_url(settings, catalog)
-        self.settings = settings
-        self.stored = stored
+        self.settings = settings = foundation.settings
+        self.stored = stored = foundation.stored
+        self.traffic = foundation.traffic
         self.supervisor = supervisor or Supervisor()
         self.stop = asyncio.Event()
         """Once it is set, the servers end, and so must responses that would go on for ever."""
@@ -55,28 +53,35 @@ class NodeCore:
         self.owner = Owner(settings.home)
 
         # Where packages come from, and who may have them
-        self.index = index = Index(settings, stored)
-        of_team = stored.state.team_hosts() if settings.team else []
-        hosts = PublicHosts([*settings.public_hosts, *of_team])
-        self.defaults = DefaultIndexes(index, catalog, hosts, is_chosen=bool(settings.index_url))
-        index.private_files.is_public_index = self.defaults.is_public_index
-        self.access = PackageAccess(settings, stored, index, owner=self.owner)
-        self.rules = ReleaseRules()
-        """What is withheld. `Node` puts those of its features here before it builds handlers."""
-        self.changes = StateChanges(stored, index)
-        self.pages = Pages(settings, stored, index)
+        self.index = index
+        self.defaults = defaults
+        self.rules = extensions.rules
+        self.access = PackageAccess(
+            settings, stored, index, owner=self.owner, tokens=extensions.reader_tokens
+        )
+        self.changes = StateChanges(stored, index, self.rules)
+        self.pages = Pages(
+            settings,
+            stored,
+            index,
+            rules=self.rules,
+            copies=extensions.page_copies,
+            filters=extensions.page_filters,
+            peers=extensions.peers,
+            remote_files=extensions.remote_files,
+            file_names=extensions.file_names,
+        )
 
         # Files
-        # A guest's catalog is a copy. A team would count the keeper's savings once for each guest.
-        counted = None if stored.home.is_guest else catalog.get_mark(TRAFFIC_MARK)
-        self.traffic = Traffic.decode(counted or "")
+        catalog = stored.catalog
+        archives = stored.contents.files
         self.origin = OriginSource(index.files_of, settings.offline, settings.timeouts.index_retry)
-        self.file_sources: list[BlobSource] = [self.origin]
-        """In the order in which they are asked. Those of features come just before the origin."""
+        # The sources are asked in this order, so the host of a file is the last resort.
+        sources: list[BlobSource] = [*extensions.file_sources, self.origin]
         if isinstance(archives, SharedArchiveStore):
-            self.file_sources.insert(0, BucketSource(archives, index.is_private))
+            sources.insert(0, BucketSource(archives, index.is_private))
         self.downloader = Downloader(
-            sources=self.file_sources,
+            sources=sources,
             traffic=self.traffic,
             private_files=index.private_files,
             archives=archives,
@@ -86,7 +91,11 @@ class NodeCore:
             timeouts=settings.timeouts,
         )
         self.files = Files(
-            stored.contents, self.downloader, index.files_of, offline=settings.offline
+            stored.contents,
+            self.downloader,
+            index.files_of,
+            offline=settings.offline,
+            metadata_peers=extensions.metadata_peers,
         )
         self.provenances = ProvenanceStore(catalog, index.files_of, offline=settings.offline)
         for follow_up in (self.files.check_metadata, self.provenances.prefetch):

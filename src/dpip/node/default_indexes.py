@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import re
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlsplit
 
 from dpip.base.errors import DpipError
-from dpip.base.http.pip_config import PipMissing, public_index
 from dpip.base.http.public_hosts import PublicHosts, is_plain_url
 from dpip.base.http.urls import index_root, location_of, origin
 from dpip.simple.names import normalize, project_from_filename
@@ -20,6 +18,7 @@ from dpip.simple.server import METADATA_SUFFIX
 if TYPE_CHECKING:
     from dpip.base.http.pip_config import PublicIndex
     from dpip.cache.pages.cache import PageCache
+    from dpip.node.foundation import Foundation
     from dpip.node.index import Index
     from dpip.store.catalog.catalog import Catalog
 
@@ -40,16 +39,16 @@ def project_in_json_api(location: str) -> str | None:
 class DefaultIndexes:
     """Says which locations belong to upstream or the public index. A location is "host/path"."""
 
-    def __init__(
-        self, index: Index, catalog: Catalog, public_hosts: PublicHosts, *, is_chosen: bool
-    ) -> None:
-        """`is_chosen`: the user has named upstream in dpip's settings, not only in pip's."""
-        self.public_hosts = public_hosts
-        self._is_chosen = is_chosen
+    def __init__(self, foundation: Foundation, index: Index) -> None:
+        """Raises UsageError for an invalid entry in the setting `public_hosts`."""
+        settings = foundation.settings
+        of_team = foundation.stored.state.team_hosts() if settings.team else []
+        self.public_hosts = PublicHosts([*settings.public_hosts, *of_team])
+        self._is_chosen = bool(settings.index_url)
+        """Whether the user has named upstream in dpip's settings, and not only in pip's."""
         self._index = index
-        self._catalog = catalog
-        self.public: PublicIndex | None = None
-        self._asking_pip = asyncio.Lock()
+        self._catalog = foundation.stored.catalog
+        self._public_index = foundation.public_index
         self._own: set[str] = set()
         """The origins of the pages and files of upstream."""
 
@@ -72,6 +71,11 @@ class DefaultIndexes:
         return {"origins": origins, "urls": urls, "has_routes": has_routes}
 
     @property
+    def public(self) -> PublicIndex | None:
+        """Where PyPI is. None before `load`, and if there is no pip to ask."""
+        return self._public_index.result
+
+    @property
     def roots(self) -> list[str]:
         """The URLs of upstream and, if it is known, of the public index."""
         public = [index_root(self.public.url) or ""] if self.public else []
@@ -84,7 +88,7 @@ class DefaultIndexes:
 
     def is_public_index(self, url: str) -> bool:
         """Return whether a URL is that of the public index."""
-        return url in self.roots[1:]
+        return self._public_index.is_root(url)
 
     def replaces(self, root: str) -> bool:
         """Return whether the node's own index answers in the place of one of the `roots`.
@@ -115,11 +119,7 @@ class DefaultIndexes:
 
     async def load(self) -> None:
         """Find out the URLs of upstream and of the public index, unless they are known."""
-        if self.public is None:
-            # uv begins with fifty requests at once, and each would start a pip of its own.
-            async with self._asking_pip:
-                with contextlib.suppress(PipMissing):
-                    self.public = self.public or await asyncio.to_thread(public_index)
+        await self._public_index.load()
         await self._index.upstream.client()
         self._own.add(_origin(self._index.upstream.url))
 

@@ -33,7 +33,6 @@ from dpip.base.errors import DpipError
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.cache.pages.quarantines import last_quarantine
 from dpip.ipfs.disk import PIN, Pins
-from dpip.node.rules import ReleaseRules
 from dpip.simple.codecs import file_keys
 from dpip.simple.filenames import is_distribution_of
 from dpip.simple.model import Project, version_in, versions_of
@@ -52,6 +51,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.pages.writes import PageWrites
     from dpip.node.index import Index
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.model import File
     from dpip.simple.page import PageRequest
     from dpip.simple.repository import ProjectNotFound
@@ -79,14 +79,21 @@ class FileNames(Protocol):
 
 
 class DeletedFiles:
-    """The PageFilter that puts deleted files back. Features set `rules` and `file_names`."""
+    """The PageFilter that puts deleted files back."""
 
-    def __init__(self, stored: Stores, index: Index, writes: PageWrites) -> None:
+    def __init__(
+        self,
+        stored: Stores,
+        index: Index,
+        writes: PageWrites,
+        rules: ReleaseRules,
+        file_names: FileNames | None,
+    ) -> None:
         self._stored = stored
         self._index = index
         self._writes = writes
-        self.rules = ReleaseRules()
-        self.file_names: FileNames | None = None
+        self._rules = rules
+        self._file_names = file_names
 
     async def apply(self, page: Page, request: PageRequest) -> Page:
         """Return a page with the deleted files that its client may have."""
@@ -97,7 +104,7 @@ class DeletedFiles:
         with contextlib.suppress(DpipError):
             at_peers = await self._find_at_peers(page, request)
             if deleted := self._deleted(page.index_url, page.name):
-                await self.rules.wait_until_loaded()
+                await self._rules.wait_until_loaded()
                 files = await asyncio.to_thread(self._choose, deleted, page, request, at_peers)
         if not files:
             return page
@@ -174,7 +181,7 @@ class DeletedFiles:
         return [
             structs.replace(deletions.former_entry(catalog, record), yanked=YANK_REASON)
             for record in chosen.values()
-            if self.rules.refusal(record) is None
+            if self._rules.refusal(record) is None
         ]
 
     def _is_allowed_by_pin(self, file: DeletedFile) -> bool:
@@ -196,7 +203,7 @@ class DeletedFiles:
 
     async def _find_at_peers(self, page: Page, request: PageRequest) -> set[str]:
         """Note the locked files that only peers have, and return their hashes."""
-        locked, peers, index_url = request.locked, self.file_names, page.index_url
+        locked, peers, index_url = request.locked, self._file_names, page.index_url
         if peers is None or not (locked.hashes and locked.are_public) or page.is_stale:
             return set()
         if not (self._takes_claims(index_url, page.name) and await peers.can_ask(index_url)):
@@ -279,9 +286,9 @@ class DeletedFiles:
             for each in self._deleted(url, name)
             if catalog.is_stored(each.record.key) and not self._is_allowed_by_pin(each)
         ]
-        allowed = [each for each in files if self.rules.refusal(each.record) is None]
+        allowed = [each for each in files if self._rules.refusal(each.record) is None]
         if not allowed:
-            return self.rules.refusal(files[-1].record) if files else None
+            return self._rules.refusal(files[-1].record) if files else None
         names = [each.record.filename for each in allowed if each.was_listed]
         if not names:
             return self._only_claimed(allowed[-1].record)

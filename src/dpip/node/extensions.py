@@ -2,6 +2,7 @@
 
 A node with none of it is a cache: it relays the requests of package tools, and keeps pages and
 files. To add to a node, put something into one of these lists; the core needs no change for that.
+Sources of packages come earlier: they are arguments of `Index` (`index.py`).
 """
 
 from __future__ import annotations
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Route
     from dpip.node.admin.application import Operations
     from dpip.node.deleted_files import FileNames
-    from dpip.node.index import NamedSource, UpstreamLayer
     from dpip.node.monitoring.refusals import Explainer
     from dpip.node.pages import Peers, RemoteFiles
     from dpip.node.service import Service
@@ -33,14 +33,10 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Extensions:
-    """What the features of one node add to it."""
+class CacheExtensions:
+    """What features add to the way of pages and files. `NodeCore` is built from it."""
 
     # Pages
-    page_sources: Sequence[NamedSource] = ()
-    """Sources that the routing table can name, besides upstream and the URLs of indexes."""
-    upstream_layers: Sequence[UpstreamLayer] = ()
-    """What changes upstream's pages before they are stored, the nearest to upstream first."""
     page_copies: Sequence[PageCopies] = ()
     """Who is asked for a page of upstream before upstream is."""
     page_filters: Sequence[PageFilter] = ()
@@ -57,18 +53,23 @@ class Extensions:
     """Who has files that can still be offered while upstream is down."""
     file_names: FileNames | None = None
     """Who is asked for the name of a locked file that its page does not list."""
-    remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = ()
-    """What adds the IPFS blocks of another store to the node's."""
 
     # Who may get what
     rules: ReleaseRules = field(default_factory=ReleaseRules)
     reader_tokens: Sequence[Callable[[str], bool]] = ()
     """Each returns whether a secret is a valid token for reading private packages."""
-    before_packages: Sequence[Callable[[], Awaitable[None]]] = ()
-    """What is awaited before any page or file is served, and may refuse that."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServerExtensions:
+    """What features add to the server and its background tasks. `Node` is built from it."""
 
     # HTTP
     routes: Sequence[Route] = ()
+    remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = ()
+    """What adds the IPFS blocks of another store to the node's."""
+    before_packages: Sequence[Callable[[], Awaitable[None]]] = ()
+    """What is awaited before any page or file is served, and may refuse that."""
 
     # The owner's commands
     questions: Operations = field(default_factory=dict)

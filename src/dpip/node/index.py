@@ -12,18 +12,15 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import index_root, location_of
 from dpip.cache.configured import ConfiguredIndex
-from dpip.cache.files.restricted_files import PrivateFiles
-from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, project_of
-from dpip.store.routing_table import RoutingTable
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from dpip.cache.pages.freshness import FreshnessPolicy
     from dpip.cache.protocols import FileFetcher, PageFetcher
-    from dpip.settings import Settings
+    from dpip.node.foundation import Foundation
     from dpip.simple.page import Page
-    from dpip.store.stores import Stores
 
 StandInFiles = frozenset[tuple[str, str | None]]
 """Name and SHA-256 of the files that may be served in the place of a host that is down."""
@@ -122,26 +119,43 @@ class UpstreamLayer:
 
 
 class Index:
-    """The routing table of a node, and the clients for its sources."""
+    """The routing table of a node, and the clients for its sources.
 
-    def __init__(self, settings: Settings, stored: Stores) -> None:
-        self._settings = settings
-        self._stored = stored
+    `named_sources` are those that the table can name, besides upstream and the URLs of indexes.
+    `layers` change upstream's pages before they are stored; the first is the nearest to upstream.
+    """
+
+    def __init__(
+        self,
+        foundation: Foundation,
+        *,
+        named_sources: Sequence[NamedSource] = (),
+        layers: Sequence[UpstreamLayer] = (),
+    ) -> None:
+        self._settings = foundation.settings
+        self._stored = foundation.stored
+        self.routes = foundation.routes
+        self.is_private = foundation.is_private
+        self.private_files = foundation.private_files
+        self.named_sources = {source.name: source for source in named_sources}
+        self.layers = layers
         self.upstream = ConfiguredIndex(
-            settings, is_private=self.is_private, offline=settings.offline
+            self._settings,
+            is_private=self.is_private,
+            is_optional=self.has_snapshots,
+            offline=self._settings.offline,
         )
-        self.upstream.health.is_optional = self.has_snapshots
         self.is_restricted = self.upstream.sharing.is_restricted
         """Returns whether all packages are for readers only."""
-        self.private_files = PrivateFiles(
-            stored, stored.contents, self.is_private, stored.owner_files
-        )
-        self.named_sources: dict[str, NamedSource] = {}
-        self.layers: Sequence[UpstreamLayer] = ()
         self._routed: dict[str, ConfiguredIndex] = {}
-        self.upstream_files: FileFetcher = self.upstream
-        """Upstream, through the layers."""
-        self.routes = RoutingTable(stored.state, self._reroute)
+        self.apply_layers()
+
+    def apply_layers(self) -> None:
+        """Get upstream's files through the layers. Call it again when a layer has changed."""
+        files: FileFetcher = self.upstream
+        for layer in self.layers:
+            files = layer.with_files(files)
+        self._upstream_files = files
 
     def check_network(self) -> None:
         """Have upstream's pages confirmed before use if it cannot be reached; in the background."""
@@ -152,16 +166,6 @@ class Index:
     def has_snapshots(self) -> bool:
         """Return whether the node is meant to work without a network, if there is none."""
         return any(layer.has_snapshots for layer in self.layers)
-
-    def _reroute(self, rows: Mapping[str, str]) -> Routes:
-        """Apply a routing table."""
-        routes = Routes.from_patterns(rows)
-        self.private_files.add_routes(routes)
-        return routes
-
-    def is_private(self, name: str) -> bool:
-        """Return whether a normalized name is private or routed to another index."""
-        return self.routes().source_of(name) != DEFAULT_SOURCE
 
     async def may_ask(self, name: str, index_url: str) -> bool:
         """Return whether the index at a URL may be asked for a name.
@@ -215,4 +219,4 @@ class Index:
             source = TEAM
         named = self.named_sources.get(source)
         own = self.routed_index(source) if named is None else named.files
-        return own or self.upstream_files
+        return own or self._upstream_files

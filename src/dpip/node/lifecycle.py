@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
-from dpip.node.core import TRAFFIC_MARK
+from dpip.node.foundation import TRAFFIC_MARK
 from dpip.node.http import server
 from dpip.node.losses import HOME_CHECK_INTERVAL
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
@@ -23,7 +23,7 @@ from dpip.store.rebuild import compute_missing_cids
 
 if TYPE_CHECKING:
     from dpip.node.core import NodeCore
-    from dpip.node.extensions import Extensions
+    from dpip.node.extensions import ServerExtensions
 
 log = logging.getLogger(__name__)
 RELOAD_INTERVAL = 2.0
@@ -39,7 +39,7 @@ class Node:
     """
 
     def __init__(
-        self, core: NodeCore, extensions: Extensions, launch: Launch | None = None
+        self, core: NodeCore, extensions: ServerExtensions, launch: Launch | None = None
     ) -> None:
         self.core = core
         self.settings, self.stored, self.stop = core.settings, core.stored, core.stop
@@ -49,24 +49,8 @@ class Node:
         self._services = extensions.services
         self._kept_pages = KeptPages(self.stored.state, self.stored.catalog)
         self._kept_at_commit = -1
-        self._extend(extensions)
         self._http = NodeApplication(core, extensions, launch or Launch())
         self.routes, self.application = self._http.routes, self._http.asgi
-
-    def _extend(self, extensions: Extensions) -> None:
-        """Hand the sources and filters of features to the parts that use them."""
-        core, index, pages = self.core, self.index, self.pages
-        index.named_sources = {source.name: source for source in extensions.page_sources}
-        index.layers = extensions.upstream_layers
-        pages.nearest.copies, pages.peers = extensions.page_copies, extensions.peers
-        pages.filters, pages.remote_files = extensions.page_filters, extensions.remote_files
-        pages.deleted.rules, pages.deleted.file_names = extensions.rules, extensions.file_names
-        pages.apply_layers()
-        # The host of a file is the last resort.
-        core.file_sources[-1:-1] = extensions.file_sources
-        core.files.metadata_peers = extensions.metadata_peers
-        core.access.tokens = extensions.reader_tokens
-        core.rules = core.changes.rules = extensions.rules
 
     def prepare(self, url: str) -> None:
         """Tell the features at which `url` the node listens, before anybody else learns that."""

@@ -30,8 +30,11 @@ from dpip.store.catalog.file_records import OWN_INDEX
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Sequence, Set
 
-    from dpip.cache.protocols import FileFetcher, PageFetcher
+    from dpip.cache.pages.nearest import PageCopies
+    from dpip.cache.protocols import PageFetcher
+    from dpip.node.deleted_files import FileNames
     from dpip.node.index import Index
+    from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageFilter, PageRequest
@@ -59,14 +62,26 @@ class Peers(Protocol):
 
 
 class Pages:
-    """The PageSource of the node's own index."""
+    """The PageSource of the node's own index. `CacheExtensions` explains the keyword arguments."""
 
-    def __init__(self, settings: Settings, stored: Stores, index: Index) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        stored: Stores,
+        index: Index,
+        *,
+        rules: ReleaseRules,
+        copies: Sequence[PageCopies],
+        filters: Sequence[PageFilter],
+        peers: Peers | None,
+        remote_files: Sequence[RemoteFiles],
+        file_names: FileNames | None,
+    ) -> None:
         self._settings = settings
         self._stored = stored
         self._index = index
-        self.filters: Sequence[PageFilter] = ()
-        self.remote_files: Sequence[RemoteFiles] = ()
+        self._filters = filters
+        self._remotes = remote_files
         self._available = AvailableFiles(
             stored.catalog, self._remote_files, time.time, settings.timeouts.available_files
         )
@@ -77,10 +92,10 @@ class Pages:
             offline=settings.offline,
         )
         self.writes = PageWrites(settings.timeouts)
-        self.deleted = DeletedFiles(stored, index, self.writes)
+        self.deleted = DeletedFiles(stored, index, self.writes, rules, file_names)
         self.rendered = RenderedPages()
-        self.peers: Peers | None = None
-        self.nearest = NearestPages(index.upstream)
+        self._peers = peers
+        self.nearest = NearestPages(index.upstream, copies)
         client = ConfiguredClient(
             index.upstream,
             self.nearest,
@@ -91,19 +106,19 @@ class Pages:
         self.upstream = PageCache(stored.catalog, client, self.writes, settings.timeouts)
         self._of_sources = {DEFAULT_SOURCE: self.upstream}
         self._of_indexes: LRUCache[str, PageCache] = LRUCache(MAX_INDEX_CACHES)
+        self.apply_layers()
 
     async def has_peers(self) -> bool:
         """Return whether there are peers, or any are expected."""
-        return self.peers is not None and await self.peers.are_expected()
+        return self._peers is not None and await self._peers.are_expected()
 
     def apply_layers(self) -> None:
-        """Get upstream's pages and files through the layers of the index, as they are now."""
+        """Get upstream's pages through the layers. Call it again when a layer has changed."""
         index, client = self._index, self.upstream.client
         pages: PageFetcher = self.nearest
-        files: FileFetcher = index.upstream
         for layer in index.layers:
-            pages, files = layer.with_pages(pages), layer.with_files(files)
-        client.source, index.upstream_files = pages, files
+            pages = layer.with_pages(pages)
+        client.source = pages
         client.valid_since = index.closed_since
         client.is_readable_offline = any(layer.has_own_pages for layer in index.layers)
 
@@ -125,9 +140,14 @@ class Pages:
         except ProjectNotFound as error:
             page = await self.deleted.in_place_of(error, index_url, request)
         # Last, so that it chooses only among the files that no rule withholds.
-        for each in (*self.filters, self._available):
+        for each in (*self._filters, self._available):
             page = await each.apply(page, request)
         return page
+
+    async def update(self, request: PageRequest) -> None:
+        """Bring a stored page up to date. No client has asked for it, so no filter counts it."""
+        await self.of_source(self._index.routes().source_of(request.name)).get(request)
+        await self.writes.finish(request.name)
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield all projects, each from its own source."""
@@ -187,4 +207,4 @@ class Pages:
         if record.index_url != OWN_INDEX or self._index.is_private(record.project):
             # They must not learn the name.
             return set()
-        return set().union(*[await each.stored_files(record) for each in self.remote_files])
+        return set().union(*[await each.stored_files(record) for each in self._remotes])

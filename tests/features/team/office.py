@@ -99,7 +99,7 @@ class Office(contextlib.AsyncExitStack):
         node, until = node or self.server, time.time() + 3600 if action is Action.ALLOW else None
         ruling = Ruling(action, Subject.parse(subject), "steals tokens", "root", time.time(), until)
         RulingLog(node.stored.state).add(ruling)
-        await node.features.guard.rules.reload()
+        await node.core.rules.reload()
 
     def route(self, pattern: str, source: str, node: CompleteNode | None = None) -> None:
         node = node or self.server

@@ -306,7 +306,7 @@ async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Offic
     (home / "feed.json").write_text(json.dumps(record("MAL-2026-1", "demo", "1.1")))
     (home / "config.toml").write_text('osv_feeds = ["feed.json"]')
     await asyncio.to_thread(command, home, "rules", "osv", "update")
-    await office.server.features.guard.rules.reload()
+    await office.server.core.rules.reload()
     assert await alice.problem() is None
     for node in (office.server, alice.node):
         [alarm] = (await node.features.guard.status())["alarms"]

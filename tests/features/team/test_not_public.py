@@ -16,7 +16,6 @@ from dpip.base.system.files import is_private
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.main import main
 from dpip.compose import CompleteNode
-from dpip.features.peers.access import PeerAccess
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published.commands import snapshot
 from dpip.features.published.kubo import _PublicContent
@@ -31,7 +30,7 @@ async def ways_out(office: Office, node: CompleteNode, archive: Archive) -> set[
     stranger = Member(office, node, await office.listen(node.application))
     if (await stranger.download(archive))[0] == 200:
         found.add("client")
-    peers = PeerAccess(node.core, node.features.guard.rules)
+    peers = node.features.peers.sources.access
     if await peers.shares_file(archive.sha256, archive.filename):
         found.add("peer")
     root = stored.contents.add(archive.sha256).root

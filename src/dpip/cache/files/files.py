@@ -93,9 +93,15 @@ class Files:
     """
 
     def __init__(
-        self, contents: Archives, downloader: Downloader, fetcher_of: FetcherOf, *, offline: bool
+        self,
+        contents: Archives,
+        downloader: Downloader,
+        fetcher_of: FetcherOf,
+        *,
+        offline: bool,
+        metadata_peers: MetadataPeers | None = None,
     ) -> None:
-        self.metadata_peers: MetadataPeers | None = None
+        self._metadata_peers = metadata_peers
         self.used: set[str] = set()
         """The archives that were served since their use was last written."""
         self._contents = contents
@@ -614,8 +620,8 @@ class Files:
         if record.sidecar and not self._offline:
             body = await self._fetch_sidecar(record)
         # As with archives, peers take no part in what comes from other indexes.
-        if body is None and self.metadata_peers is not None and record.index_url == OWN_INDEX:
-            body = await self.metadata_peers(record)
+        if body is None and self._metadata_peers is not None and record.index_url == OWN_INDEX:
+            body = await self._metadata_peers(record)
         if body is not None:
             return body
         if not self._offline:

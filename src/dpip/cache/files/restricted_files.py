@@ -114,6 +114,7 @@ class PrivateFiles:
         archives: Archives,
         is_private: Callable[[str], bool],
         owner_files: OwnerFiles,
+        is_public_index: Callable[[str], bool] = lambda _: False,
     ) -> None:
         self._reader_files = ReaderFiles(databases.home.root)
         self.owner_files = owner_files
@@ -121,7 +122,7 @@ class PrivateFiles:
         self._catalog = databases.catalog
         self._archives = archives
         self._is_private_project = is_private
-        self.is_public_index: Callable[[str], bool] = lambda _: False
+        self._is_public_index = is_public_index
         """Knows the public index by its URL. What tools get from there is not only the owner's."""
         self._keys: set[str] = set()
         """Keys and SHA-256 hashes of the candidates."""
@@ -198,7 +199,7 @@ class PrivateFiles:
         self.owner_files.discard(sha256)
 
     def _is_shared(self, file: FileRecord) -> bool:
-        return file.is_shareable or self.is_public_index(file.index_url)
+        return file.is_shareable or self._is_public_index(file.index_url)
 
     def _mark_for_owner(self, sha256: str) -> None:
         # What is stored already keeps its audience.

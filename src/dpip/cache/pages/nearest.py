@@ -29,11 +29,11 @@ class PageCopies(Protocol):
 
 
 class NearestPages:
-    """The PageFetcher of upstream."""
+    """The PageFetcher of upstream. `copies` are asked before its `index` is."""
 
-    def __init__(self, index: ConfiguredIndex) -> None:
+    def __init__(self, index: ConfiguredIndex, copies: Sequence[PageCopies]) -> None:
         self._index = index
-        self.copies: Sequence[PageCopies] = ()
+        self._copies = copies
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page, or that it has not changed."""
@@ -69,14 +69,14 @@ class NearestPages:
         return self._index.projects()
 
     async def _nearer_copy(self, name: str, known: Validators | None) -> Fetched | None:
-        if not self.copies:
+        if not self._copies:
             return None
         identity = self._index.identity()
         if identity is None or identity.authorization or identity.client_certificate:
             # With a login, an index may show more.
             return None
         copy = None
-        for holder in self.copies:
+        for holder in self._copies:
             copy = copy or await holder.copy_of(self._index.root, name, known)
         if copy is None:
             return None

@@ -3,50 +3,43 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError
 from dpip.features.guard.alarms import vanished
+from dpip.features.guard.catalogs import Guards
+from dpip.features.guard.pages import WithheldFiles
+from dpip.features.guard.policy import Guard, GuardPolicy
 from dpip.features.guard.rules import WITHHELD, NoticeKind, PackageBlocked
-from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
+from dpip.features.guard.serving import BlockedContent, GuardedBlockstore, GuardedFiles
 from dpip.node.rules import ReleaseRules
-from dpip.simple.names import project_from_filename
-from dpip.simple.page import PageRequest
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection
-
-    from starlette.requests import Request
-    from starlette.responses import Response
+    from collections.abc import Collection
 
     from dpip.base.handlers.responses import Handler
-    from dpip.features.guard.catalogs import Guards
-    from dpip.features.guard.serving import BlockedContent
     from dpip.ipfs import Blockstore
-    from dpip.simple.server import FileHandler, RequestedFile
+    from dpip.node.foundation import Foundation
+    from dpip.node.index import Index
+    from dpip.simple.server import FileHandler
     from dpip.store.catalog.file_records import FileRecord
 
 
 class GuardRules(ReleaseRules):
-    """Blocks and the cooldown. `on_reload` is awaited when the rules may have changed.
+    """Blocks and the cooldown."""
 
-    `ask_source` brings the stored page of a project of the node's own index up to date.
-    """
-
-    def __init__(
-        self,
-        guards: Guards,
-        content: BlockedContent,
-        on_reload: Callable[[], Awaitable[None]],
-        ask_source: Callable[[PageRequest], Awaitable[None]],
-    ) -> None:
-        self._ask_source = ask_source
-        self._guards = guards
-        self._policy = guards.main.policy
-        self._content = content
-        self._on_reload = on_reload
+    def __init__(self, foundation: Foundation, index: Index) -> None:
+        stored = foundation.stored
+        self._policy = GuardPolicy(foundation.settings, stored.state, stored.quarantines)
+        guard = Guard(
+            self._policy,
+            stored.catalog,
+            lambda name: index.routes().source_of(name),
+            lambda: index.upstream.url,
+        )
+        self.guards = Guards(guard)
+        self.page_filter = WithheldFiles(self.guards)
+        self._content = BlockedContent(guard, stored.contents, index.private_files.is_private)
 
     @property
     def has_any(self) -> bool:
@@ -60,11 +53,10 @@ class GuardRules(ReleaseRules):
     async def reload(self) -> None:
         """Apply changed rulings and feeds."""
         await asyncio.to_thread(self._policy.reload)
-        await self._on_reload()
 
     def concern(self, index_url: str, name: str) -> bool:
         """Return whether a cooldown, a block or a feed may withhold a file of a project."""
-        return bool(self._guards.of(index_url).rules(name))
+        return bool(self.guards.of(index_url).rules(name))
 
     def need_page(self, name: str) -> bool:
         """Return whether there is a cooldown. Its exceptions depend on the index of the page."""
@@ -73,12 +65,12 @@ class GuardRules(ReleaseRules):
 
     async def withheld_files(self, name: str) -> list[str]:
         """Return the names of the withheld files; "" stands for all of a blocked project."""
-        notices = await asyncio.to_thread(self._guards.main.decisions, name)
+        notices = await asyncio.to_thread(self.guards.main.decisions, name)
         return [notice.filename for notice in notices if notice.kind in WITHHELD]
 
     async def check_file(self, key: str, filename: str) -> None:
         """Raise PackageBlocked for a blocked file."""
-        await self._guards.main.check(key, filename)
+        await self.guards.main.check(key, filename)
 
     def has_quarantine(self, name: str) -> bool:
         """Return whether any index has put files of a project in quarantine."""
@@ -88,11 +80,11 @@ class GuardRules(ReleaseRules):
         self, filename: str, url: str = "", indexes: Collection[str] = (), sha256: str = ""
     ) -> None:
         """Raise PackageBlocked if a file of this name is blocked."""
-        await asyncio.to_thread(self._guards.check_filename, filename, url, indexes, sha256)
+        await asyncio.to_thread(self.guards.check_filename, filename, url, indexes, sha256)
 
     def refusal(self, file: FileRecord) -> PackageBlocked | None:
         """Return the error for a file that is blocked, malicious or in quarantine. Blocks."""
-        notice = self._guards.of(file.index_url).about_file(file.key, file.filename)
+        notice = self.guards.of(file.index_url).about_file(file.key, file.filename)
         is_blocked = notice is not None and notice.kind is NoticeKind.BLOCKED
         return PackageBlocked(notice.message, hint=notice.hint) if notice and is_blocked else None
 
@@ -103,29 +95,18 @@ class GuardRules(ReleaseRules):
 
         `is_deleted`: its host has said so, which the catalog does not know.
         """
-        notice = self._guards.of(file.index_url).about_file(file.key, file.filename)
+        notice = self.guards.of(file.index_url).about_file(file.key, file.filename)
         if notice is None and is_deleted:
             notice = vanished(file.project, file.filename)
         if notice is not None:
-            self._guards.main.warnings.append((time.monotonic(), client, notice))
+            self.guards.main.warnings.append((time.monotonic(), client, notice))
 
     def guard_files(
         self, index_url: str, serve: FileHandler, *, by_url: bool = False
     ) -> FileHandler:
         """Return `serve` without the blocked files."""
-        guard = self._guards.of(index_url)
-        guarded = GuardedFiles(serve, guard, self._guards.main, by_url=by_url).answer
-
-        async def by_hash(request: Request, file: RequestedFile) -> Response:
-            # Only the project's own page shows that its quarantine has ended, or that a file which
-            # an extra index has put in quarantine is also upstream's.
-            name = project_from_filename(file.archive_name) or ""
-            if self.has_quarantine(name) and guard.is_public(name) and not file.only_stored:
-                with contextlib.suppress(DpipError):
-                    await self._ask_source(PageRequest(name))
-            return await guarded(request, file)
-
-        return by_hash if guard is self._guards.main and not by_url else guarded
+        guard = self.guards.of(index_url)
+        return GuardedFiles(serve, guard, self.guards.main, by_url=by_url).answer
 
     def guard_blocks(self, blocks: Blockstore) -> Blockstore:
         """Return a block store without the blocks of blocked files."""

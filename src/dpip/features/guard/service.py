@@ -17,16 +17,12 @@ from dpip.base.errors import DpipError
 from dpip.base.system.processes import start_time
 from dpip.features.guard.advisories import NoOsvData
 from dpip.features.guard.alarms import ALARMS
-from dpip.features.guard.catalogs import Guards
 from dpip.features.guard.copies import Copy
 from dpip.features.guard.feeds import local_place
 from dpip.features.guard.judge import RulesJudge
 from dpip.features.guard.news import VerdictNews
-from dpip.features.guard.pages import WithheldFiles
-from dpip.features.guard.policy import ClientActivity, Guard, GuardPolicy
-from dpip.features.guard.release_rules import GuardRules
+from dpip.features.guard.policy import ClientActivity
 from dpip.features.guard.rules import WITHHELD, Subject, version_of
-from dpip.features.guard.serving import BlockedContent
 from dpip.features.guard.store import add_ruling
 from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
@@ -40,6 +36,7 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from dpip.features.guard.copies import Judgement, Suspects
+    from dpip.features.guard.release_rules import GuardRules
     from dpip.features.guard.rules import Notice
     from dpip.features.peers.koi_node import KoiConnection
     from dpip.node.admin.application import Operations
@@ -58,27 +55,19 @@ class GuardService(Service, Explainer):
     In the operations of the admin API, a subject is text, as in `dpip block`.
     """
 
-    def __init__(self, core: NodeCore, koi: KoiConnection) -> None:
-        settings, stored, index = core.settings, core.stored, core.index
+    def __init__(self, core: NodeCore, rules: GuardRules, koi: KoiConnection) -> None:
         self._core = core
         self._koi = koi
         self._reviewing, self._publishing = asyncio.Lock(), asyncio.Lock()
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
         """By process ID and start time of a command: since when it has locked which hashes."""
         self._downloaded: set[str] = set()
-        self.policy = GuardPolicy(settings, stored.state, stored.quarantines)
-        self.guard = Guard(
-            self.policy,
-            stored.catalog,
-            lambda name: index.routes().source_of(name),
-            lambda: index.upstream.url,
-        )
-        self.guards = Guards(self.guard)
+        self.guards = rules.guards
+        self.guard = rules.guards.main
+        self.policy = self.guard.policy
         self.news = VerdictNews(self.policy, self.is_private)
-        self.watch = Watch(self.guards, settings)
-        self.page_filter = WithheldFiles(self.guards)
-        content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
-        self.rules = GuardRules(self.guards, content, self._spread_rules, self._ask_source)
+        self.watch = Watch(self.guards, core.settings)
+        core.changes.after_reloading(self._spread_rules)
         self._sweeper = UvSweeper(self.guards, core)
         self.questions: Operations = {
             "guard_status": self.status,
@@ -215,7 +204,7 @@ class GuardService(Service, Explainer):
         await self.policy.wait_for_feeds()
         with contextlib.suppress(DpipError):
             if name and not await asyncio.to_thread(self.guards.is_only_on_extra_index, name):
-                await self._ask_source(PageRequest(name, Freshness.CONFIRMED))
+                await self._core.pages.update(PageRequest(name, Freshness.CONFIRMED))
         with contextlib.suppress(DpipError):
             await self.review()
         await self._sweeper.sweep_for_quarantines()
@@ -297,12 +286,7 @@ class GuardService(Service, Explainer):
             # A node that was killed may have a file without its page.
             if record is None or 0 < record.confirmed_at < time.time() - timeouts.served_page:
                 with contextlib.suppress(DpipError):
-                    await self._ask_source(PageRequest(name))
-
-    async def _ask_source(self, request: PageRequest) -> None:
-        """Bring a stored page up to date. No client has asked for it, so no filter counts it."""
-        await self._core.pages.of_source(self.guard.source_of(request.name)).get(request)
-        await self._core.pages.writes.finish(request.name)
+                    await self._core.pages.update(PageRequest(name))
 
     async def _follow_feeds(self) -> None:
         """Load the feeds as often as pages expire, and when a local one changes."""
@@ -338,7 +322,8 @@ class GuardService(Service, Explainer):
             if child.returncode is None:
                 child.kill()
                 await child.wait()
-        await self.rules.reload()
+        await self._core.rules.reload()
+        await self._spread_rules()
         if child.returncode:
             message = errors.decode(errors="replace").partition("\nhint: ")[0]
             raise NoOsvData(message.removeprefix("error: ")[-500:])

@@ -17,19 +17,20 @@ from dpip.simple.repository import ProjectNotFound
 if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.node.core import NodeCore
+    from dpip.store.stores import Stores
 
 
-class MirrorLayer(UpstreamLayer, Explainer):
+class MirrorLayer(UpstreamLayer):
     """Filters pages while the home has a `mirror.toml`, which may come and go at any time."""
 
-    def __init__(self, core: NodeCore) -> None:
-        self._core = core
-        self._scope = LiveScope(core.settings.home, core.stored.catalog)
+    def __init__(self, stored: Stores) -> None:
+        self._stored = stored
+        self._scope = LiveScope(stored.home.root, stored.catalog)
 
     @property
     def is_active(self) -> bool:
         """Whether the home has the rules of a mirror."""
-        return self._core.stored.home.mirror_config.is_file()
+        return self._stored.home.mirror_config.is_file()
 
     @property
     def hides_files(self) -> bool:
@@ -38,13 +39,21 @@ class MirrorLayer(UpstreamLayer, Explainer):
 
     def with_pages(self, pages: PageFetcher) -> PageFetcher:
         """Return pages without the files that the rules exclude."""
-        return MirroredPages(pages, self._scope, self._core.stored.catalog)
+        return MirroredPages(pages, self._scope, self._stored.catalog)
+
+
+class MirrorExplainer(Explainer):
+    """Says which rule of a mirror has made a command fail."""
+
+    def __init__(self, core: NodeCore, layer: MirrorLayer) -> None:
+        self._core = core
+        self._layer = layer
 
     async def excluded(self, name: str) -> Refusal | None:
         """Return the rule of a mirror that excludes a project, or most of its missing files."""
-        if not self.is_active or self._core.index.is_private(name):
+        if not self._layer.is_active or self._core.index.is_private(name):
             return None
-        pages = self.with_pages(self._core.pages.nearest)
+        pages = self._layer.with_pages(self._core.pages.nearest)
         left_out: Counter[str] = Counter()
         with contextlib.suppress(DpipError, TimeoutError):
             try:

@@ -18,9 +18,11 @@ if TYPE_CHECKING:
 
     from dpip.ipfs import CID
     from dpip.ipfs.archive import StoredArchive
-    from dpip.node.core import NodeCore
+    from dpip.node.default_indexes import DefaultIndexes
+    from dpip.node.index import Index
     from dpip.node.rules import ReleaseRules
     from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.stores import Stores
 
     KnowsKey = Callable[[str], bool]
     """Returns whether the caller has proven that it knows the whole key of a file."""
@@ -32,10 +34,12 @@ class PeerAccess:
     Two kinds of file are shared: those on upstream's pages, and those at public URLs.
     """
 
-    def __init__(self, core: NodeCore, rules: ReleaseRules) -> None:
-        self._stored = core.stored
-        self._index = core.index
-        self._defaults = core.defaults
+    def __init__(
+        self, stored: Stores, index: Index, defaults: DefaultIndexes, rules: ReleaseRules
+    ) -> None:
+        self._stored = stored
+        self._index = index
+        self._defaults = defaults
         self._rules = rules
 
     def is_public(self, record: FileRecord) -> bool:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from prometheus_client.core import GaugeMetricFamily
 
+from dpip.cache.files.restricted_files import PublicBlocks
 from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.configuration import check_settings
 from dpip.features.peers.koi_node import KoiNode
@@ -36,42 +37,63 @@ if TYPE_CHECKING:
     from dpip.features.peers.peer import PeerStatus
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
+    from dpip.node.default_indexes import DefaultIndexes
     from dpip.node.extensions import LiveSettings
+    from dpip.node.foundation import Foundation
+    from dpip.node.index import Index
     from dpip.node.rules import ReleaseRules
     from koinode import KnowledgeHandler
 
 
-class PeersService(Service, Explainer):
-    """A node among its peers. Raises UsageError for an invalid setting.
+class PeerSources:
+    """Peers as sources of files. Raises UsageError for an invalid setting."""
 
-    The keyword arguments are what other features tell peers or take from them: `rules` say which
-    files are blocked, and `verdicts` handles news of blocks. `heads` are those of published
-    indexes.
+    def __init__(
+        self,
+        foundation: Foundation,
+        index: Index,
+        defaults: DefaultIndexes,
+        rules: ReleaseRules,
+        graph: PeerGraph,
+    ) -> None:
+        check_settings(foundation.settings)
+        stored = foundation.stored
+        public_blocks = PublicBlocks(stored.contents, index.private_files)
+        self.network = PeerNetwork(graph, foundation.settings.timeouts)
+        self.recipes = Recipes(stored.leaves, public_blocks.has)
+        self.access = PeerAccess(stored, index, defaults, rules)
+        self.exchange = PeerExchange(
+            self.network, self.access, self.recipes, traffic=foundation.traffic
+        )
+        self.file_names = PeerFileNames(self.network, defaults)
+
+
+class PeersService(Service, Explainer):
+    """A node among its peers.
+
+    The keyword arguments are what other features tell peers or take from them: `verdicts` handles
+    news of blocks, and `heads` are those of published indexes.
     """
 
     def __init__(
         self,
         core: NodeCore,
+        sources: PeerSources,
         koi: KoiConnection,
-        graph: PeerGraph,
         *,
-        rules: ReleaseRules,
         verdicts: KnowledgeHandler,
         heads: IndexHeads,
     ) -> None:
-        settings, stored = core.settings, core.stored
         self._core = core
-        check_settings(settings)
         self.koi_node = KoiNode(core, koi, heads, verdicts)
         # The settings may have changed since the last run. A full disk must not stop the node.
         self._forget_untrusted().exception()
-        self.network = PeerNetwork(graph, settings.timeouts)
-        self._recipes = Recipes(stored.leaves, core.access.public_blocks.has)
-        shared = PeerAccess(core, rules)
-        self.exchange = PeerExchange(self.network, shared, self._recipes, traffic=core.traffic)
-        self.file_names = PeerFileNames(self.network, core.defaults)
-        server = PeerServer(self.network, self.exchange.contents, shared, self._recipes)
-        self.port = PeerPort(settings, self.network, server.on_peer_port)
+        self.network = sources.network
+        self.sources = sources
+        server = PeerServer(
+            self.network, sources.exchange.contents, sources.access, sources.recipes
+        )
+        self.port = PeerPort(core.settings, self.network, server.on_peer_port)
 
         self.routes = [
             Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: self.koi_node.answer),
@@ -96,7 +118,7 @@ class PeersService(Service, Explainer):
     async def aclose(self) -> None:
         """Close all connections, and the peer database."""
         await self.network.aclose()
-        self._recipes.close()
+        self.sources.recipes.close()
         await asyncio.to_thread(self.koi_node.close)
 
     def _forget_untrusted(self) -> Future[None]:
@@ -138,7 +160,7 @@ class PeersService(Service, Explainer):
         """Return the number of peers, and what has come from them."""
         traffic, peers = self._core.traffic, self.report()
         total = traffic.total
-        found = {
+        counts = {
             "peers": len(peers),
             "peers_failing": sum(bool(peer.problem) for peer in peers),
             "files_from_peers": total["peer_files"],
@@ -151,7 +173,7 @@ class PeersService(Service, Explainer):
             "bytes_wasted": total["peer_wasted"],
             "hash_mismatches": total["hash_mismatches"],
         }
-        return {**found, "peer_list": list(map(asdict, peers))} if for_owner else found
+        return {**counts, "peer_list": list(map(asdict, peers))} if for_owner else counts
 
     async def metrics(self) -> list[Metric]:
         """Return the same as metrics."""

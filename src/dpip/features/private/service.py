@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Endpoint, View
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
+    from dpip.node.foundation import Foundation
 
 PAGE_AGE = 1.0
 """Seconds for which the page of a private package is served without reading it again."""
@@ -37,16 +38,28 @@ POLICY = FreshnessPolicy(
 """The pages are made in the home, so they are cheap to read again."""
 
 
+class PrivateSource:
+    """The uploads as a source of pages, and the tokens that may read them."""
+
+    def __init__(self, foundation: Foundation) -> None:
+        stored = foundation.stored
+        if reserve_unlisted_names(stored.state, stored.uploads):
+            foundation.routes.reload()
+        self.packages = PrivatePackages(stored.state)
+        self.named = NamedSource(PRIVATE, PrivatePages(self.packages), POLICY)
+
+    def is_token(self, secret: str) -> bool:
+        """Return whether a secret is that of a valid token. Every token may read."""
+        return self.packages.grant(secret) is not None
+
+
 class PrivateService(Service):
     """The private packages of a node."""
 
-    def __init__(self, core: NodeCore) -> None:
+    def __init__(self, core: NodeCore, source: PrivateSource) -> None:
         self._core = core
-        if reserve_unlisted_names(core.stored.state, core.stored.uploads):
-            core.index.routes.reload()
-        self.packages = PrivatePackages(core.stored.state)
+        self.packages = source.packages
         self.uploads = PrivateUploads(core, self.packages)
-        self.source = NamedSource(PRIVATE, PrivatePages(self.packages), POLICY)
         self.routes = [
             Route("/integrity/{filename}", GET, Access.PROJECTS, self._attestations),
             Route(f"/legacy{AND_BELOW}", None, Access.OWN_LOGIN, self._upload_server),
@@ -67,10 +80,6 @@ class PrivateService(Service):
             **operation(changes.give_back_project, then=self.uploads.refresh),
         }
 
-    def is_token(self, secret: str) -> bool:
-        """Return whether a secret is that of a valid token. Every token may read."""
-        return self.packages.grant(secret) is not None
-
     def start(self, url: str) -> None:
         """Update the pages of uploads, which commands may have changed while no node ran."""
         self._core.supervisor.start("private packages", self.reload)
@@ -82,8 +91,8 @@ class PrivateService(Service):
 
     async def public_names(self, names: list[str]) -> AsyncIterator[Any]:
         """Yield once: those names that upstream lists, or None if its list cannot be had."""
-        found = await listed_by(self._core.index.upstream, names)
-        yield {"names": None if found is None else sorted(found)}
+        listed = await listed_by(self._core.index.upstream, names)
+        yield {"names": None if listed is None else sorted(listed)}
 
     async def upstream_has(self, name: str) -> AsyncIterator[Any]:
         """Yield once: whether upstream has a project, or None if that is not known."""

@@ -30,11 +30,13 @@ from dpip.store.content_store import splits_archives
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from dpip.cache.pages.cache import PageCache
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.ipfs import Blockstore
-    from dpip.node.core import NodeCore
-    from dpip.node.index import StandInFiles
+    from dpip.node.foundation import Foundation
+    from dpip.node.index import Index, StandInFiles
+    from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.page import Page, PageRequest
     from dpip.store.catalog.file_records import FileRecord
@@ -44,21 +46,24 @@ class FollowedLayer(UpstreamLayer, Explainer):
     """Follows the setting `followed_indexes`; `indexes` has them in order of priority.
 
     Missing blocks come from the gateways of the indexes, then from the peers in `graph`, then from
-    the IPFS daemon. Raises UsageError for an invalid index.
+    the IPFS daemon. `uploads` has the pages of uploaded packages, among which are the private ones
+    of snapshots. Raises UsageError for an invalid index.
     """
 
-    def __init__(self, core: NodeCore, graph: PeerGraph) -> None:
-        self._core = core
-        self._local = core.index.private_files.blocks_for_indexes(core.stored.contents)
+    def __init__(self, foundation: Foundation, graph: PeerGraph, uploads: PageFetcher) -> None:
+        self._foundation = foundation
+        self._catalog = foundation.stored.catalog
+        self._uploads = uploads
+        self._local = foundation.private_files.blocks_for_indexes(foundation.stored.contents)
         self._peers = PeerBlockstore(
             lambda: graph.peers_for_heads(ipns_names(self.settings.followed_indexes)),
             graph.dial,
-            timeout=core.settings.timeouts.peer_block,
+            timeout=foundation.settings.timeouts.peer_block,
         )
-        self._snapshots: SnapshotPages | None = None
+        self.snapshots: SnapshotPages | None = None
         self._closing = contextlib.AsyncExitStack()
         """Also has the indexes that were followed before, because downloads may still use them."""
-        self.settings, self.indexes = core.settings, self._open(core.settings)
+        self.follow(foundation.settings)
 
     def _open(self, settings: Settings) -> tuple[FollowedIndex, ...]:
         subscriptions = [Subscription.parse(text) for text in settings.followed_indexes]
@@ -77,11 +82,9 @@ class FollowedLayer(UpstreamLayer, Explainer):
         return tuple(indexes)
 
     def follow(self, settings: Settings) -> None:
-        """Apply a changed setting. Raises UsageError for an invalid one."""
-        self.settings, self.indexes = settings, self._open(settings)
-        self._core.pages.apply_layers()
-        self._core.pages.upstream.expire_all()
-        self.start_search()
+        """Open the indexes that some settings name. Raises UsageError for an invalid one."""
+        self.indexes = self._open(settings)
+        self.settings = settings
 
     async def aclose(self) -> None:
         """Cancel open requests and close all connections."""
@@ -102,10 +105,10 @@ class FollowedLayer(UpstreamLayer, Explainer):
         for index in indexes:
             await index.note_search(failures.get(index.label))
 
-    async def expire_changed(self) -> None:
+    async def expire_changed(self, pages: PageCache) -> None:
         """Expire the pages that new heads have changed since the last call."""
         for index in self.indexes:
-            await index.expire_changed(self._core.pages.upstream)
+            await index.expire_changed(pages)
 
     def problem(self) -> str:
         """Return why pages of followed indexes are missing; empty if none are. Blocks."""
@@ -134,33 +137,19 @@ class FollowedLayer(UpstreamLayer, Explainer):
     def with_pages(self, pages: PageFetcher) -> PageFetcher:
         """Return pages with those of the followed indexes in front of them."""
         for index in reversed(self.indexes):
-            pages = index.with_pages(pages, self._core.stored.catalog)
-        self._snapshots = None
+            pages = index.with_pages(pages, self._catalog)
+        self.snapshots = None
         if any(index.fills_gaps for index in self.indexes):
-            self._snapshots = SnapshotPages(self.indexes, pages, self._core.stored.catalog)
-        return self._snapshots or pages
-
-    async def apply(self, page: Page, request: PageRequest) -> Page:
-        """As a PageFilter, add the files of snapshots that only this request may have."""
-        index = self._core.index
-        if self._snapshots is None or page.index_url != OWN_INDEX or index.is_private(page.name):
-            return page
-        if any(layer.hides_files for layer in index.layers):
-            # The rules of a mirror may be the reason why a file is not on the page.
-            return page
-        # If a rule withheld the index's 2.0, pip would take a snapshot's 2.0+cpu in its place.
-        rules = self._core.rules
-        await rules.wait_until_loaded()
-        with_local = request.prefers_unyanked and not rules.concern(OWN_INDEX, page.name)
-        return await self._snapshots.for_request(page, request.locked.hashes, with_local=with_local)
+            self.snapshots = SnapshotPages(self.indexes, pages, self._catalog)
+        return self.snapshots or pages
 
     async def yield_to(
         self, page: Page, is_listed_elsewhere: Callable[[], Awaitable[bool]]
     ) -> Page:
         """Mark the files of snapshots as yanked if an extra index has their project."""
-        if self._snapshots is None:
+        if self.snapshots is None:
             return page
-        files = await self._snapshots.offered_on(page)
+        files = await self.snapshots.offered_on(page)
         if not (files and await is_listed_elsewhere()):
             return page
         yanked = for_exact_version(files)
@@ -186,31 +175,53 @@ class FollowedLayer(UpstreamLayer, Explainer):
 
     async def stand_in_names(self) -> set[str]:
         """Return the projects that snapshots have."""
-        return await stand_in_names(self.indexes, self._core.pages)
+        return await stand_in_names(self.indexes, self._uploads)
 
     async def stand_in_files(self, name: str) -> StandInFiles:
         """Return the files that snapshots have of a project."""
         if not self.is_active:
             return frozenset()
-        source = self._core.index.routes().source_of(name)
-        return await stand_in_files(self.indexes, source, self._core.pages, name)
+        source = self._foundation.routes().source_of(name)
+        return await stand_in_files(self.indexes, source, self._uploads, name)
 
     async def stored_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that the publishers have of the project of a file."""
-        found: set[str] = set()
+        hashes: set[str] = set()
         for index in self.indexes:
             if index.merged_files is not None:
-                found |= await index.merged_files.available(
-                    record.project, self._core.stored.catalog
-                )
-        return found
+                hashes |= await index.merged_files.available(record.project, self._catalog)
+        return hashes
 
     def left_out(self, names: list[str]) -> Refusal | None:
         """Return a file for which a followed index and upstream have different hashes."""
         # A private name no longer comes from a followed index, whatever was saved of it.
-        for name in filterfalse(self._core.index.is_private, names):
+        for name in filterfalse(self._foundation.is_private, names):
             for index in self.indexes:
                 for filename, reason in index.refused(name).items():
                     hint = "one of the two has a wrong file; see `dpip index list`"
                     return Refusal(name, "hash-conflict", f"{filename} is refused: {reason}", hint)
         return None
+
+
+class SnapshotFilter:
+    """The PageFilter that adds those files of snapshots which only some requests may have."""
+
+    def __init__(self, followed: FollowedLayer, index: Index, rules: ReleaseRules) -> None:
+        self._followed = followed
+        self._index = index
+        self._rules = rules
+
+    async def apply(self, page: Page, request: PageRequest) -> Page:
+        """Return a page with the files that a request has locked, or takes by an exact version."""
+        index = self._index
+        snapshots = self._followed.snapshots
+        if snapshots is None or page.index_url != OWN_INDEX or index.is_private(page.name):
+            return page
+        if any(layer.hides_files for layer in index.layers):
+            # The rules of a mirror may be the reason why a file is not on the page.
+            return page
+        # If a rule withheld the index's 2.0, pip would take a snapshot's 2.0+cpu in its place.
+        rules = self._rules
+        await rules.wait_until_loaded()
+        with_local = request.prefers_unyanked and not rules.concern(OWN_INDEX, page.name)
+        return await snapshots.for_request(page, request.locked.hashes, with_local=with_local)

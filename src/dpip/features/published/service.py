@@ -15,7 +15,6 @@ from dpip.features.published.content_routing import own_provider
 from dpip.features.published.indexes import ipns_names
 from dpip.features.published.keep_tasks import KEEP_INTERVAL, KeeperTasks
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
-from dpip.features.published.layer import FollowedLayer
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
 from dpip.ipfs.gateway import ContentSource, DelegatedRouter, RoutingPeer, serve
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from dpip.base.handlers.responses import Handler
-    from dpip.features.peers.discovery.koi import PeerGraph
+    from dpip.features.published.layer import FollowedLayer
     from dpip.ipfs import CID
     from dpip.node.access.policy import View
     from dpip.node.core import NodeCore
@@ -46,14 +45,14 @@ FOLLOWED_HINT = "Run `dpip index refresh --wait`, or name another gateway with `
 
 
 class PublishedService(Service):
-    """Raises UsageError for an invalid followed index."""
+    """The IPFS gateway of a node, and the tasks for the indexes that it publishes and follows."""
 
-    def __init__(self, core: NodeCore, graph: PeerGraph) -> None:
+    def __init__(self, core: NodeCore, followed: FollowedLayer) -> None:
         settings, stored = core.settings, core.stored
         self._core = core
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
-        self.followed = FollowedLayer(core, graph)
+        self.followed = followed
         self._keeping = KeeperTasks(self.followed)
         self.heads = IndexHeads(
             ipfs_content.records(settings),
@@ -67,6 +66,14 @@ class PublishedService(Service):
             Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, self._gateway),
             Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, self._router),
         ]
+
+    def follow(self, settings: Settings) -> None:
+        """Apply a changed setting `followed_indexes`. Raises UsageError for an invalid one."""
+        self.followed.follow(settings)
+        self._core.index.apply_layers()
+        self._core.pages.apply_layers()
+        self._core.pages.upstream.expire_all()
+        self.followed.start_search()
 
     def prepare(self, url: str) -> None:
         """Tell IPFS clients that this node is at `url`."""
@@ -114,7 +121,8 @@ class PublishedService(Service):
         start, followed = self._core.supervisor.start, self.followed
         if not followed.is_active or "index heads" in self._core.supervisor.tasks:
             return
-        start("changes of indexes", followed.expire_changed, every=HEAD_INTERVAL)
+        expire = partial(followed.expire_changed, self._core.pages.upstream)
+        start("changes of indexes", expire, every=HEAD_INTERVAL)
         start("index heads", self._refresh_heads, every=REFRESH_INTERVAL)
         for name, keep, every in (
             ("used projects of indexes", self._keeping.keep_used, KEEP_INTERVAL),

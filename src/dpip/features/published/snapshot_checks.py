@@ -148,6 +148,6 @@ def _refuse(effect: str, names: Collection[str]) -> None:
 def _upstream(settings: Settings, databases: Databases) -> ConfiguredIndex:
     """Return a client that gives up at once on a closed machine."""
     url = saved_index_url(settings, databases.catalog)
-    upstream = ConfiguredIndex(settings._replace(index_url=url), offline=settings.offline)
-    upstream.health.is_optional = lambda: True
-    return upstream
+    return ConfiguredIndex(
+        settings._replace(index_url=url), is_optional=lambda: True, offline=settings.offline
+    )

@@ -14,20 +14,19 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.features.published.snapshot import FILE_LIST
 from dpip.features.published.subscribed import SCHEME
-from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from dpip.cache.protocols import PageFetcher
     from dpip.features.published.subscribed import PublishedIndex
     from dpip.node.index import StandInFiles
-    from dpip.node.pages import Pages
     from dpip.simple.model import Project
 
 
 async def stand_in_files(
-    indexes: Sequence[PublishedIndex], source: str, own: Pages, name: str
+    indexes: Sequence[PublishedIndex], source: str, uploads: PageFetcher, name: str
 ) -> StandInFiles:
     """Return the files that snapshots have of a project, whose name has a `source`.
 
@@ -36,7 +35,7 @@ async def stand_in_files(
     pages: list[Project | None] = []
     if source == PRIVATE:
         with contextlib.suppress(DpipError):
-            pages.append(await (await own.of_source(PRIVATE).get(PageRequest(name))).decode())
+            pages.append((await uploads.fetch(name)).project)
     for followed in indexes if source == DEFAULT_SOURCE else ():
         with contextlib.suppress(DpipError):
             if await _is_snapshot(followed):
@@ -44,13 +43,13 @@ async def stand_in_files(
     return frozenset((f.filename, f.sha256) for page in pages if page for f in page.files)
 
 
-async def stand_in_names(indexes: Sequence[PublishedIndex], own: Pages) -> set[str]:
+async def stand_in_names(indexes: Sequence[PublishedIndex], uploads: PageFetcher) -> set[str]:
     """Return the projects of all snapshots, and the private ones if there is any snapshot."""
     names: set[str] = set()
     for followed in indexes:
         with contextlib.suppress(DpipError):
             if await _is_snapshot(followed):
-                for source in (followed, own.of_source(PRIVATE)):
+                for source in (followed, uploads):
                     names |= {entry.name async for entry in source.projects()}
     return names
 

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Endpoint, View
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
+    from dpip.node.foundation import Foundation
     from dpip.node.monitoring.refusals import Refusal
     from dpip.settings import Settings
     from dpip.store.databases import Databases
@@ -81,6 +82,33 @@ def choose_team(settings: Settings, databases: Databases) -> None:
     forget_senders(databases.catalog, is_trusted).exception()
 
 
+class TeamSource:
+    """The team's node as a source. On a node that is no member, `index` is None."""
+
+    def __init__(self, foundation: Foundation) -> None:
+        settings = foundation.settings
+        self.index: TeamIndex | None = None
+        if settings.team:
+            client = TeamClient(Invitation.parse(settings.team), settings)
+            self.index = index = TeamIndex(client, foundation.is_private)
+            self.named = NamedSource(
+                TEAM,
+                index,
+                PAGE_POLICY,
+                files=index,
+                url=index.url,
+                check_access=index.check_access,
+            )
+        else:
+            missing = NoInvitation()
+            self.named = NamedSource(TEAM, missing, PAGE_POLICY, files=missing)
+
+    @property
+    def copies(self) -> list[TeamIndex]:
+        """Who has copies of public pages and files."""
+        return [] if self.index is None else [self.index]
+
+
 class TeamService(Service, Explainer):
     """Both sides of a team. `key` returns the node's key once it has started.
 
@@ -88,7 +116,11 @@ class TeamService(Service, Explainer):
     """
 
     def __init__(
-        self, core: NodeCore, guard: GuardService, key: Callable[[], Awaitable[PrivateKey]]
+        self,
+        core: NodeCore,
+        source: TeamSource,
+        guard: GuardService,
+        key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
         self._core = core
         self._guard = guard
@@ -111,40 +143,18 @@ class TeamService(Service, Explainer):
             **core.changes.operation(log_joining),
             **core.changes.operation(leave_team),
         }
-        self.index: TeamIndex | None = None
+        self.index = source.index
         self.membership: Membership | None = None
-        self.page_sources: list[NamedSource] = []
-        self.copies: list[TeamIndex] = []
-        """Where copies of public pages and files are."""
         self.before_packages: list[Callable[[], Awaitable[None]]] = []
-        if core.settings.team:
-            self._join(Invitation.parse(core.settings.team))
-        else:
-            missing = NoInvitation()
-            self.page_sources.append(NamedSource(TEAM, missing, PAGE_POLICY, files=missing))
-
-    def _join(self, invitation: Invitation) -> None:
-        core = self._core
-        self.index = index = TeamIndex(TeamClient(invitation, core.settings), core.index.is_private)
-        self.membership = Membership(
-            index.client,
-            Teams(core.stored.state),
-            self._apply_rules,
-            self.holdings_for_team,
-            lambda: own_report(core.traffic.this_month(time.time())),
-        )
-        self.page_sources.append(
-            NamedSource(
-                TEAM,
-                index,
-                PAGE_POLICY,
-                files=index,
-                url=index.url,
-                check_access=index.check_access,
+        if self.index is not None:
+            self.membership = Membership(
+                self.index.client,
+                Teams(core.stored.state),
+                self._apply_rules,
+                self.holdings_for_team,
+                lambda: own_report(core.traffic.this_month(time.time())),
             )
-        )
-        self.copies.append(index)
-        self.before_packages.append(self.membership.require_rules)
+            self.before_packages.append(self.membership.require_rules)
 
     async def _apply_rules(self) -> None:
         core = self._core

@@ -8,15 +8,19 @@ If upstream needs a login, everybody else gets no package at all (`cache/sharing
 
 from __future__ import annotations
 
+import contextlib
 import enum
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import checked_throughout
 from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
+from dpip.simple.names import project_from_filename
+from dpip.simple.page import PageRequest
 from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
 from dpip.store.catalog.file_records import OWN_INDEX
 
@@ -30,8 +34,10 @@ if TYPE_CHECKING:
     from dpip.ipc.owner import Owner
     from dpip.ipfs import Blockstore
     from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.pages import Pages
     from dpip.node.rules import ReleaseRules
     from dpip.simple.page import PageSource
+    from dpip.simple.server import FileHandler, RequestedFile
 
     Endpoint = Callable[..., Awaitable[Response]]
     """A handler that takes arguments after the request: what the path says, such as a name."""
@@ -87,13 +93,13 @@ class Route:
 
 
 class Policy:
-    """Applies access rules. The keyword arguments are those of `Extensions`."""
+    """Applies access rules. The keyword arguments are explained in `node/extensions.py`."""
 
     def __init__(
         self,
         access: PackageAccess,
         owner: Owner,
-        pages: PageSource,
+        pages: Pages,
         *,
         rules: ReleaseRules,
         remote_blocks: Sequence[Callable[[Blockstore], Blockstore]] = (),
@@ -101,6 +107,7 @@ class Policy:
     ) -> None:
         self._before_packages = before_packages
         self._access = access
+        self._pages = pages
         self._rules = rules
         self._is_admin = partial(is_admin, owner)
         self.is_owner = partial(has_token, owner)
@@ -172,11 +179,26 @@ class Policy:
             case Access.FILE_FACTS:
                 return partial(self._access.file, by_caller)
             case Access.FILES:
-                return partial(self._access.file, self._rules.guard_files(OWN_INDEX, by_caller))
+                guarded = self._rules.guard_files(OWN_INDEX, by_caller)
+                return partial(self._access.file, partial(self._after_quarantine_check, guarded))
             case Access.BLOCKS:
                 return self._rules.guard_gateway(partial(self._access.blocks, full, public))
             case Access.ADMIN:
                 return for_admin
+
+    async def _after_quarantine_check(
+        self, serve: FileHandler, request: Request, file: RequestedFile
+    ) -> Response:
+        """Have `serve` send a file. If its project is in quarantine, update its page first."""
+        # Only the project's own page shows that its quarantine has ended, or that a file which an
+        # extra index has put in quarantine is also upstream's.
+        name = project_from_filename(file.archive_name) or ""
+        if self._rules.has_quarantine(name) and not (
+            file.only_stored or self._access.index.is_private(name)
+        ):
+            with contextlib.suppress(DpipError):
+                await self._pages.update(PageRequest(name))
+        return await serve(request, file)
 
     async def _if_admitted(
         self, request: Request, answer: Callable[[], Awaitable[Response]]

@@ -44,10 +44,18 @@ if TYPE_CHECKING:
 class PackageAccess:
     """The access rules of one node."""
 
-    def __init__(self, settings: Settings, stored: Stores, index: Index, *, owner: Owner) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        stored: Stores,
+        index: Index,
+        *,
+        owner: Owner,
+        tokens: Sequence[Callable[[str], bool]],
+    ) -> None:
         """Raises UsageError for an invalid network in `private_readers`."""
         self.index = index
-        self.tokens: Sequence[Callable[[str], bool]] = ()
+        self._tokens = tokens
         """Who knows valid tokens besides the owner's."""
         self.readers = Readers(
             settings.private_readers, self._is_token, partial(has_session, owner)
@@ -59,7 +67,7 @@ class PackageAccess:
         self._owner = owner
 
     def _is_token(self, secret: str) -> bool:
-        return self._owner.may_read(secret) or any(is_valid(secret) for is_valid in self.tokens)
+        return self._owner.may_read(secret) or any(is_valid(secret) for is_valid in self._tokens)
 
     def is_admitted(self, request: Request) -> bool:
         """Return whether a request may have any package at all; see `cache/sharing.py`."""

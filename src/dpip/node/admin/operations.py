@@ -6,24 +6,28 @@ import asyncio
 from functools import partial, update_wrapper
 from typing import TYPE_CHECKING, Any
 
-from dpip.node.rules import ReleaseRules
-
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from dpip.node.index import Index
+    from dpip.node.rules import ReleaseRules
     from dpip.store.databases import Databases
 
 
 class StateChanges:
     """Makes operations of the admin API from the functions that `client/changes.py` describes."""
 
-    def __init__(self, databases: Databases, index: Index) -> None:
+    def __init__(self, databases: Databases, index: Index, rules: ReleaseRules) -> None:
         self._databases = databases
         self._index = index
-        self.rules = ReleaseRules()
+        self._rules = rules
+        self._listeners: list[Callable[[], Awaitable[None]]] = []
         self.count = 0
         """Grows with each change, so that what was derived from the state can be reused."""
+
+    def after_reloading(self, listener: Callable[[], Awaitable[None]]) -> None:
+        """Have a function awaited whenever routes or rules may have changed."""
+        self._listeners.append(listener)
 
     def operation(
         self, function: Callable[..., Any], then: Callable[[Any], Awaitable[None]] | None = None
@@ -45,5 +49,7 @@ class StateChanges:
         """Apply changed routes and rules."""
         await asyncio.to_thread(self._index.routes.reload)
         self.count += 1
-        await self.rules.reload()
+        await self._rules.reload()
+        for listener in self._listeners:
+            await listener()
         self._index.routes()  # raises if they could not be read

@@ -146,8 +146,8 @@ class ToolConnections:
         with contextlib.suppress(DpipError):
             if self._upstream.address and _way_to(*self._upstream.address) == _way_to(*address):
                 return self._upstream
-        health = HostHealth(self._settings.timeouts)
-        health.address, health.is_optional = address, self._upstream.is_optional
+        health = HostHealth(self._settings.timeouts, self._upstream.is_optional)
+        health.address = address
         return health
 
 
