@@ -14,10 +14,10 @@ from tests.cache.homes import Mirror
 from dpip.cache.files.downloads import Waiter
 from dpip.cache.files.files import Files
 from dpip.ipfs.unixfs import FileHasher
-from dpip.node.relay.files_by_hash import record_at
 from dpip.simple.repository import ArrivingFile, UpstreamInvalid, WholeFile
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import FileRecord
+from dpip.store.catalog.url_contents import record_at
 from dpip.store.rebuild import compute_missing_cids
 
 NAME = "lamp-1.0-py3-none-any.whl"

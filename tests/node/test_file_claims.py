@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
+from dpip.node.relay.files.file_claims import ClaimDecision, PageClaim, WantedFile, decide
 
 COMPANY, STRANGER = "https://company.example/simple/", "https://stranger.example/simple/"
 URL = "https://company.example/packages/lamp-1.0.tar.gz"
@@ -92,5 +92,5 @@ def test_nothing_makes_up_for_an_unverified_page_or_an_unconfirmed_stranger() ->
             may_revalidate=flags[2],
         )
         unverified = replace(claim, is_verified=False, was_downloaded=True)
-        assert decide(unverified, wanted) is FileDecision.IGNORE
-        assert decide(replace(claim, index_url=STRANGER), wanted) is FileDecision.CONFIRM
+        assert decide(unverified, wanted) is ClaimDecision.IGNORE
+        assert decide(replace(claim, index_url=STRANGER), wanted) is ClaimDecision.CONFIRM

@@ -21,6 +21,8 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
+from dpip.home import Home
+
 __all__ = ["world"]
 pytestmark = pytest.mark.process
 URL, OTHER_URL = f"https://{COMPANY}{FILE}", f"https://{STORE}{FILE}"
@@ -36,6 +38,18 @@ def test_the_file_is_requested_before_its_page(world: World) -> None:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         # Without the page, a quarantine would never be noticed.
         until(lambda: requested(world) == [URL, f"https://{COMPANY}{PAGE}"])
+
+
+def test_one_line_of_the_log_says_why_a_file_came_from_upstream(world: World) -> None:
+    with world.command(names={URL: LAMPS}) as command:
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+    log = Home(Path(os.environ["DPIP_HOME"])).log.read_text()
+    [line] = [line for line in log.splitlines() if LAMP.filename in line]
+    assert f"{LAMP.filename} came from upstream (" in line
+    assert line.endswith(
+        "no peer was asked. Plan: the client gives its hash; its URL is not in the setting"
+        " public_hosts (for the owner; sources: store, host, tool)"
+    )
 
 
 def test_a_stored_file_serves_every_url_with_its_hash(world: World) -> None:

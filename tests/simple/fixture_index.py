@@ -25,7 +25,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
-from urllib.parse import unquote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
 
 EPOCH = (1980, 1, 1, 0, 0, 0)
 
@@ -251,7 +251,7 @@ class FixtureIndex:
 
     def _file_url(self, archive: Archive) -> str:
         base = self.origin if self.switches.absolute_urls else "../.."
-        return f"{base}/packages/{archive.filename}"
+        return f"{base}/packages/{quote(archive.filename)}"
 
     def _json(self, name: str) -> tuple[str, bytes]:
         page: dict[str, Any] = {

@@ -39,6 +39,7 @@ from dpip.simple.model import (
     versions_of,
 )
 from dpip.simple.names import normalize
+from dpip.simple.page import PageResponse
 from dpip.simple.repository import UpstreamInvalid
 
 text = st.text(st.characters(codec="utf-8", exclude_categories=["Cs", "Cc"]), max_size=20)
@@ -379,3 +380,19 @@ def test_project_list_with_a_huge_entry_is_rejected() -> None:
 def test_serial_can_be_a_string(said: object, expected: int | None) -> None:
     body = {"meta": {"api-version": "1.0", "_last-serial": said}, "name": "a", "files": []}
     assert decode_json_page(json.dumps(body).encode()).last_serial == expected
+
+
+@pytest.mark.parametrize("spelling", ["1.0+cpu", "1.0%2Bcpu", "1.0%2bcpu", "1%2E0&#43;cpu"])
+@pytest.mark.parametrize("is_json", [False, True])
+def test_a_file_is_found_by_its_name_however_its_link_spells_it(
+    spelling: str, is_json: bool
+) -> None:
+    name = "lamp-1.0+cpu.tar.gz"
+    links = {name: f"/lamp-{spelling}.tar.gz#md5=0", "lamp-2.0.tar.gz": "/lamp-2.0.tar.gz"}
+    body = "".join(f'<a href="{url}">{each}</a>' for each, url in links.items())
+    if is_json:
+        files = [{"filename": each, "url": url, "hashes": {}} for each, url in links.items()]
+        body = json.dumps({"meta": {"api-version": "1.0"}, "name": "lamp", "files": files})
+    headers = {"content-type": "application/vnd.pypi.simple.v1+json" if is_json else "text/html"}
+    page = PageResponse("https://index.example/lamp/", 200, headers, body.encode())
+    assert [file.filename for file in page.with_files_named(name).decode("lamp").files] == [name]

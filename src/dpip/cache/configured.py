@@ -18,7 +18,6 @@ import os
 import time
 from functools import cached_property
 from typing import TYPE_CHECKING
-from urllib.parse import unquote, urlsplit
 
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
@@ -26,7 +25,7 @@ from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedLogin
 from dpip.base.http.pip_config import configuration, public_index
-from dpip.base.http.urls import index_root, without_credentials
+from dpip.base.http.urls import filename_in, index_root, without_credentials
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cache.upstream_index import upstream_of
@@ -278,7 +277,7 @@ class ConfiguredIndex:
     def _check_outage(self, url: str) -> None:
         failure = self.health.failure
         if failure is not None and self.health.is_lost(time.monotonic()):
-            filename = unquote(urlsplit(url).path).rpartition("/")[2]
+            filename = filename_in(url)
             raise NotStored(
                 f"{filename} is not stored, and upstream does not respond", hint=failure.hint
             )

@@ -17,8 +17,7 @@ from dpip.node.monitoring.metrics import RequestStats, answer_metrics
 from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import answer_health, answer_ready
-from dpip.node.relay.host_paths import HostPaths
-from dpip.node.relay.relay import Relay
+from dpip.node.relay.assembly import build_own_index, build_relay
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_home import SharedHome
 from dpip.simple.server import JsonResponses, redirect_to_root
@@ -54,7 +53,7 @@ class NodeApplication:
         )
         self._packages = PackageHandlers(core)
         self._serve_file = policy.protect(Access.FILES, self._packages.archives)
-        self.relay = Relay(core, HostPaths(core, policy.readers, self._serve_file))
+        self.relay = build_relay(core, build_own_index(core, policy.readers, self._serve_file))
         self.routes = (*self._package_routes(), *extensions.routes, *self._owner_routes())
         self._stats.routes = frozenset(route.first_segment for route in self.routes)
         self.asgi = self._asgi()
@@ -70,7 +69,7 @@ class NodeApplication:
             # Only the owner has a proxy, and the owner is a reader.
             if view.is_reader:
                 return self.relay.answer
-            own = HostPaths(self._core, view, self._serve_file)
+            own = build_own_index(self._core, view, self._serve_file)
             return partial(self.relay.answer_without_proxy, own)
 
         return [

@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 import re
 from typing import TYPE_CHECKING, Any
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.http.public_hosts import PublicHosts, is_plain_url
-from dpip.base.http.urls import index_root, location_of, origin
+from dpip.base.http.urls import decoded_location, index_root, location_of, origin
 from dpip.simple.names import normalize, project_from_filename
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -32,8 +32,8 @@ SAMPLE = 3
 
 def project_in_json_api(location: str) -> str | None:
     """Return the normalized name that a location in the JSON API is about; None for others."""
-    found = JSON_API.fullmatch(location)
-    return found and normalize(found["name"])
+    match = JSON_API.fullmatch(location)
+    return match and normalize(match["name"])
 
 
 class DefaultIndexes:
@@ -114,7 +114,7 @@ class DefaultIndexes:
             return False
         if self.is_at_public_index(location):
             return len(set(self.roots)) == 1 or self.replaces(self.roots[-1])
-        parent = unquote(location_of(self.roots[0])).rstrip("/").rpartition("/")[0]
+        parent = decoded_location(self.roots[0]).rstrip("/").rpartition("/")[0]
         return location.startswith(f"{parent}/pypi/")
 
     async def load(self) -> None:
@@ -138,8 +138,8 @@ class DefaultIndexes:
             return None
         if location.startswith(root) and location.count("/", len(root)) <= 1:
             return location[len(root) :]
-        found = _PAGE.fullmatch(location)
-        return found and found[1]
+        match = _PAGE.fullmatch(location)
+        return match and match[1]
 
     def is_at_public_index(self, location: str) -> bool:
         """Return whether a location is on a host of the public index."""

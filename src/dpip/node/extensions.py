@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Route
     from dpip.node.admin.application import Operations
     from dpip.node.deleted_files import FileNames
-    from dpip.node.monitoring.refusals import Explainer
+    from dpip.node.explainer import Explainer
     from dpip.node.pages import Peers, RemoteFiles
     from dpip.node.service import Service
     from dpip.settings import Settings

@@ -139,12 +139,12 @@ class PageResponse(msgspec.Struct, frozen=True):
         return int(found[1]) if found and "no-" not in directives else 0
 
     def with_files_named(self, filename: str) -> PageResponse:
-        """Return the response without the files whose URL lacks a name; it decodes much faster.
+        """Return the response with the files called `filename`, and few others.
 
-        This may miss a file whose URL is quoted in an unusual way. Raises UpstreamInvalid.
+        That decodes much faster. The name is a decoded one, such as `lamp-1.0+cpu.tar.gz`.
         """
         codec = json_codec if self.is_json else html_codec
-        return msgspec.structs.replace(self, body=codec.with_urls_containing(self.body, filename))
+        return msgspec.structs.replace(self, body=codec.with_files_named(self.body, filename))
 
     def decode(self, name: str) -> Project:
         """Return the page of the project `name`, with absolute URLs. Raises UpstreamInvalid."""

@@ -19,6 +19,7 @@ from tests import programs
 from tests.features.team.office import JSON, Office, dpip, in_office
 from tests.node.as_proxy import relay
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from yarl import URL
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.public_hosts import PublicHosts
@@ -57,7 +58,9 @@ async def ask(office: Office, url: str, **headers: str) -> bytes | int:
     """Ask the server in the place of a host, as somebody without a token."""
     target = f"{office.url}/upstream/{url.partition('://')[2]}"
     with contextlib.suppress(aiohttp.ClientPayloadError):
-        async with office.session.get(target, headers=JSON | headers) as response:
+        async with office.session.get(
+            URL(target, encoded=True), headers=JSON | headers
+        ) as response:
             return await response.read() if response.status == 200 else response.status
     return 0
 
@@ -87,6 +90,21 @@ async def test_members_take_one_copy_of_a_file_of_the_teams_list(office: Office)
         )
     assert downloads(index) == 1
     assert office.server.stored.catalog.is_stored(CPU.sha256)
+
+
+@in_office()
+async def test_a_local_version_is_downloaded_once_however_its_url_is_quoted(office: Office) -> None:
+    """PyTorch's index links to `1.0+cpu` as `1.0%2Bcpu`."""
+    archive = wheel("lamp", "1.0+cpu")
+    index = listed_index(office, archive)
+    page = await ask(office, f"{index.url}lamp/")
+    assert isinstance(page, bytes)
+    assert b"%2Bcpu" in page
+    for plus in ("%2B", "+", "%2b"):
+        url = file_at(index, archive).replace("+", plus)
+        assert await ask(office, f"{url}.metadata") == archive.metadata
+        assert await ask(office, url) == archive.content
+    assert downloads(index) == 1
 
 
 @in_office()

@@ -109,6 +109,22 @@ def location_of(url: str) -> str:
     return url.partition("://")[2].partition("#")[0].partition("?")[0]
 
 
+def decoded_location(url: str) -> str:
+    """Return the `location_of` a URL with its `%XX` decoded, as a request's path is.
+
+    Compare only decoded locations and file names: PyTorch's index links to the version `1.0+cpu`
+    as `1.0%2Bcpu`, and tools send either. Never decode the result again.
+    """
+    return unquote(location_of(url))
+
+
+def filename_in(url: str) -> str:
+    """Return the decoded last part of the path of a URL, which may be relative."""
+    folder, _, name = url.partition("#")[0].partition("?")[0].rpartition("/")
+    is_host = folder == "/" or folder.endswith(":/")
+    return "" if is_host else unquote(name)
+
+
 def path_of(url: str) -> Path:
     """Return the path of a `file:` URL."""
     # Imported on demand: it takes as long as a cached resolve.

@@ -30,10 +30,11 @@ from typing import TYPE_CHECKING, Any
 from cachetools import LRUCache
 
 from dpip.base.errors import DpipError
+from dpip.base.units import format_size
 from dpip.cache.files.file_transfer import FileTransfer
 from dpip.cache.files.partial_download import Editions, PartialDownload, delete_part
 from dpip.cache.files.sources import ORIGIN, FileRequest, StoredCopy
-from dpip.cache.files.traffic import Traffic
+from dpip.cache.files.traffic import MissReason, Traffic
 from dpip.cache.postponement import Postponement
 from dpip.home import disk_errors
 from dpip.ipfs.archive import SharedArchiveStore
@@ -183,12 +184,14 @@ class Downloader:
         origin: FileFetcher | None = None,
         shareable: bool = True,
         waiter: Waiter = Waiter.NOBODY,
+        reason: str = "",
     ) -> PartialDownload:
         """Return the download of a file, starting it if none is running.
 
         It continues if all clients disconnect, so that the next one finds the whole file. `origin`
         is asked in place of upstream. Unless `shareable`, peers and the bucket are neither asked
-        for the file nor offered it. The call that starts a download decides both, and the `waiter`.
+        for the file nor offered it. The `reason` for that is logged with the result. The call that
+        starts a download decides all of this, and the `waiter`.
         """
         if self._has_bucket:
             # To read a file again would be another download, and no command waits for uploads.
@@ -197,9 +200,17 @@ class Downloader:
         if download is None:
             if self._private_files is not None:
                 self._private_files.before_download(record)
-            part, error = self._part(record), self._origin_error(record)
-            later = waiter is not Waiter.NOBODY
-            request = FileRequest(record, part, self._max_size, origin, shareable, error, later)
+            error = self._origin_error(record)
+            request = FileRequest(
+                record=record,
+                path=self._part(record),
+                max_size=self._max_size,
+                origin=origin,
+                shareable=shareable,
+                origin_error=error,
+                may_hash_later=waiter is not Waiter.NOBODY,
+                reason=reason,
+            )
             download = self._running[_download_id(record)] = PartialDownload(record.key)
             if waiter is Waiter.COMMAND:
                 self._for_commands.add(download)
@@ -318,9 +329,8 @@ class Downloader:
             for reader in readers:
                 used = None if stored is None else sizes[reader.name]
                 await reader.close(used)
-        reason = transfer.miss_reason
-        self._traffic.count_download(sizes, reason, self._now())
-        log.debug("%s: bytes by source: %s; %s", request.record.filename, dict(sizes), reason)
+        self._traffic.count_download(sizes, transfer.miss_reason, self._now())
+        _log_sources(request, transfer)
         return stored
 
     async def _transfer(self, transfer: FileTransfer) -> StoredArchive:
@@ -334,12 +344,12 @@ class Downloader:
             sent = ""
             try:
                 with self._until_received.busy():
-                    found = await transfer.run()
-                if not isinstance(found, StoredCopy):
-                    sent = found.sha256
-                    return await self._store(transfer, found)
+                    result = await transfer.run()
+                if not isinstance(result, StoredCopy):
+                    sent = result.sha256
+                    return await self._store(transfer, result)
                 # Another home has put the file into the shared bucket, so nothing was transferred.
-                await self._record(transfer, found.archive, found.cid)
+                await self._record(transfer, result.archive, result.cid)
             except UpstreamInvalid as error:
                 # Decided first, because `_drop_part` forgets that the download was resumed.
                 again = attempt < MAX_ATTEMPTS and self._may_retry(transfer, error)
@@ -351,7 +361,7 @@ class Downloader:
                         await self._note_invalid(record, error, sent)
                     raise
             else:
-                return found.archive
+                return result.archive
         raise AssertionError("the last try returns or raises")
 
     def _may_retry(self, transfer: FileTransfer, error: UpstreamInvalid) -> bool:
@@ -398,10 +408,10 @@ class Downloader:
             f"{previous.message}. Repeated failures: next attempt in {seconds:.0f} s"
         )
 
-    async def _store(self, transfer: FileTransfer, found: Transferred) -> StoredArchive:
+    async def _store(self, transfer: FileTransfer, result: Transferred) -> StoredArchive:
         """Verify a complete partial file, and store it. Raises UpstreamInvalid if it is wrong."""
-        record, part, sha256 = transfer.record, transfer.path, found.sha256
-        detail, path, blake2b = "", record.digest_path, found.blake2b
+        record, part, sha256 = transfer.record, transfer.path, result.sha256
+        detail, path, blake2b = "", record.digest_path, result.blake2b
         if record.required_blake2b and not blake2b and not transfer.is_from_origin:
             # It was left for later, but only the bytes of the URL itself need no such proof.
             with disk_errors(part), part.open("rb") as file:
@@ -441,8 +451,8 @@ class Downloader:
             await self._private_files.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(transfer, sha256)
-        await self._record(transfer, whole, found.cid)
-        if found.cid is None:
+        await self._record(transfer, whole, result.cid)
+        if result.cid is None:
             self._start_follow_up(self._hash_later(sha256))
         return whole
 
@@ -481,6 +491,19 @@ class Downloader:
             # From now on it is like a file whose SHA-256 was known beforehand.
             record = record._replace(key=file.sha256)
         await asyncio.wrap_future(self.catalog.put_archive(stored, record, is_from_url=is_from_url))
+
+
+def _log_sources(request: FileRequest, transfer: FileTransfer) -> None:
+    """Log where a file has come from, and why. `file_transfer.py` explains the line."""
+    parts = [f"{source} ({format_size(size)})" for source, size in transfer.sizes.items() if size]
+    text = f"{request.record.filename} came from {' and '.join(parts) or transfer.source}"
+    if transfer.sizes[ORIGIN]:
+        is_shared = transfer.miss_reason is not MissReason.NOT_SHARED
+        text += f": {transfer.miss_reason if is_shared else 'no peer was asked'}"
+    if request.reason:
+        log.info("%s. Plan: %s", text, request.reason)
+    else:
+        log.debug("%s", text)  # the sync of a mirror would fill the log
 
 
 def _origin_id(record: FileRecord) -> str:

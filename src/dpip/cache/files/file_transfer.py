@@ -14,13 +14,16 @@ Why did a file come from upstream, and not from a peer?
 -------------------------------------------------------
 
 The sources are the shared bucket, peers, the team's node and the URL on the page ("upstream"), in
-this order. So upstream sends whatever the others have left. With the setting `log_level` at
-`debug`, the node logs for each file the bytes from each source and one of four reasons for those
-from upstream (`FileTransfer.miss_reason`). If little was saved, `dpip status` shows the main one.
+this order. So upstream sends whatever the others have left. The node logs one line for each file:
 
-- "files that are not shared": no peer was asked. The file is private, has no SHA-256 on its page,
-  or is from another index than the node's own. See `PeerExchange.open` in
-  `features/peers/transfer/exchange.py`.
+    lamp-1.0.tar.gz came from upstream (12 KiB): no peer was asked. Plan: the client gives its
+    hash; the request has credentials (for the owner; sources: store, host, tool)
+
+The plan is from `node/relay/files/decision.py`. The words before it are one of four reasons
+(`FileTransfer.miss_reason`). If little was saved, `dpip status` shows the main one.
+
+- "no peer was asked", or in the status "files that are not shared": the plan says why. Of the
+  node's own index, these are the private files, and those without a SHA-256 on their page.
 - "peers out of reach": a peer stopped answering, or none has answered this node's greeting.
   `features/peers/table.py` knows which peers are left out and for how long, and `dpip peers` shows
   it.

@@ -57,7 +57,7 @@ from dpip.simple.repository import (
     WholeFile,
 )
 from dpip.store.catalog.digest_paths import DigestPath, blake2b_of
-from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
+from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.content_store import StoreDamaged, may_rebuild, rebuild_archive
 
 if TYPE_CHECKING:
@@ -111,7 +111,9 @@ class Files:
         self._fetcher_of = fetcher_of
         self._offline = offline
         self._requested: FileRecord | None = None
-        """Set by `for_file`, as are the next three."""
+        """Set by `for_file`, as are the next five."""
+        self._reason = "the node's own index lists it"
+        self._asks_peers = True
         self._waiter = Waiter.CLIENT
         self._must_download = self._relays_metadata = False
         self._store_paused_until = 0.0
@@ -137,38 +139,44 @@ class Files:
         record: FileRecord,
         origin: FileFetcher,
         *,
-        download: bool = False,
+        uses_store: bool = True,
+        asks_peers: bool = True,
         relays_metadata: bool = False,
         waiter: Waiter = Waiter.CLIENT,
+        reason: str = "",
     ) -> Files:
         """Return these files for one request: `record` comes from `origin`.
 
-        With `download`, a stored copy is not used. With `relays_metadata`, the client has the
-        page of the index itself, so it gets that index's metadata file, even if the wheel differs.
+        Unless `uses_store`, a stored copy is not used. Unless `asks_peers`, only the origin is
+        asked. With `relays_metadata`, the client has the page of the index itself, so it gets that
+        index's metadata file, even if the wheel differs. The `reason` for all this is for the log.
         """
         files = copy.copy(self)
-        files._requested, files._must_download = record, download
+        files._requested = record
+        files._must_download = not uses_store
+        files._asks_peers = asks_peers
+        files._reason = reason
         files._fetcher_of = lambda _: origin
         files._relays_metadata, files._waiter = relays_metadata, waiter
         return files
 
     def whole(self, key: str, filename: str) -> WholeFile | None:
         """Return a file if it is stored, and mark it as used."""
-        found = self._find_stored(key, filename)
+        archive = self._find_stored(key, filename)
         # Hashing a file for each request would be slow, but a truncated one shows by its size.
-        if found is None or found.size != self._size(found):
+        if archive is None or archive.size != self._size(archive):
             return None
-        self.used.add(found.sha256)
-        return self._edition(key, found)
+        self.used.add(archive.sha256)
+        return self._edition(key, archive)
 
     async def is_other_than(self, sha256: str, path: DigestPath) -> bool:
         """Return whether a file is stored, and is not shown to have the digest in a URL."""
 
         def digest() -> str | None:
-            found = self._archives.find(sha256) or rebuild_archive(self._contents, sha256)
-            if found is None:
+            archive = self._archives.find(sha256) or rebuild_archive(self._contents, sha256)
+            if archive is None:
                 return None
-            with found.open() as file:
+            with archive.open() as file:
                 return blake2b_of(file)
 
         if not (self._catalog.is_stored(sha256) or self._archives.find(sha256, path.filename)):
@@ -182,42 +190,42 @@ class Files:
                 await asyncio.wrap_future(self._catalog.set_mark(path.key, sha256))
         return blake2b not in {None, path.blake2b}
 
-    def _edition(self, key: str, found: StoredArchive) -> WholeFile:
-        return WholeFile(found, self._downloader.editions.get(key))
+    def _edition(self, key: str, archive: StoredArchive) -> WholeFile:
+        return WholeFile(archive, self._downloader.editions.get(key))
 
     def _find_stored(self, key: str, filename: str) -> StoredArchive | None:
         if self._must_download:
             return None
-        found = self._archives.find(key, filename)
-        if found is None and key.startswith("url-"):
+        archive = self._archives.find(key, filename)
+        if archive is None and key.startswith("url-"):
             # The store is by hash. The catalog knows it if the file has been downloaded before.
             record = self._find(key, filename)
             if record is not None and record.sha256 is not None:
                 return self._archives.find(record.sha256, filename)
-        return found
+        return archive
 
-    def _size(self, found: StoredArchive) -> int:
+    def _size(self, archive: StoredArchive) -> int:
         """Return the expected size of a stored file: the catalog's, if it has one."""
-        if found.sha256 not in self._sizes and (known := self._catalog.archive(found.sha256)):
-            self._sizes[found.sha256] = known.size
-        return self._sizes.get(found.sha256, found.size)
+        if archive.sha256 not in self._sizes and (known := self._catalog.archive(archive.sha256)):
+            self._sizes[archive.sha256] = known.size
+        return self._sizes.get(archive.sha256, archive.size)
 
     async def _drop_damaged(self, key: str, filename: str) -> None:
         """Delete a stored file of the wrong size, so that it is downloaded again.
 
         Its hash decides, because the recorded size may be wrong instead.
         """
-        found = self._find_stored(key, filename)
-        if found is None or found.size == (size := self._size(found)):
+        archive = self._find_stored(key, filename)
+        if archive is None or archive.size == (size := self._size(archive)):
             return
-        if await asyncio.to_thread(found.hash) == found.sha256:
-            self._sizes[found.sha256] = found.size
-        elif self._find_stored(key, filename) == found:
+        if await asyncio.to_thread(archive.hash) == archive.sha256:
+            self._sizes[archive.sha256] = archive.size
+        elif self._find_stored(key, filename) == archive:
             # Not replaced by the right file in the meantime.
             text = "%s is damaged: %d bytes, expected %d"
-            log.error(text, filename, found.size, size, extra=_DAMAGED)
+            log.error(text, filename, archive.size, size, extra=_DAMAGED)
             with contextlib.suppress(OSError):
-                self._archives.delete(found.sha256)
+                self._archives.delete(archive.sha256)
 
     async def open(self, key: str, filename: str) -> WholeFile | ArrivingFile:
         """Return a file, downloading it if necessary; concurrent requests share one download."""
@@ -494,8 +502,11 @@ class Files:
         """Compare the metadata and hash of a downloaded file with its page."""
         key = record.key
         # The hash has just become known, and from now on the file can be requested by it.
-        if record.sha256 is None and (found := self._find_stored(key, record.filename)) is not None:
-            key = found.sha256
+        if (
+            record.sha256 is None
+            and (archive := self._find_stored(key, record.filename)) is not None
+        ):
+            key = archive.sha256
         if record.filename.endswith(".whl") and self._catalog.metadata(record.key) is not None:
             try:
                 # Now that the wheel is stored, this reads it, and corrects what differs.
@@ -511,22 +522,21 @@ class Files:
             # This spares a new file the thread.
             if not may_rebuild(self._contents, record.sha256):
                 return None
-            found = await asyncio.to_thread(rebuild_archive, self._contents, record.sha256)
+            archive = await asyncio.to_thread(rebuild_archive, self._contents, record.sha256)
         except StoreDamaged as error:
             log.warning("cannot rebuild %s: %s", record.filename, error.message, extra=_DAMAGED)
             return None
-        if found is None or found.size != self._size(found):
+        if archive is None or archive.size != self._size(archive):
             return None
-        return found
+        return archive
 
     def _fetch(self, record: FileRecord) -> PartialDownload:
-        # Other hosts may be private, so peers and the bucket do not hear of their files.
-        origin = self._fetcher_of(record.project)
-        # Such a download shows what a URL has. Others would only show that the hash exists.
-        must_ask_host = self._must_download and record.index_url == PUBLIC_URLS
-        shareable = record.is_shareable and not must_ask_host
         return self._downloader.fetch(
-            record, origin=origin, shareable=shareable, waiter=self._waiter
+            record,
+            origin=self._fetcher_of(record.project),
+            shareable=self._asks_peers,
+            waiter=self._waiter,
+            reason=self._reason,
         )
 
     def _find(self, key: str, filename: str) -> FileRecord | None:

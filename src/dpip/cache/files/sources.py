@@ -39,9 +39,9 @@ MAX_FAILED_STARTS = 2
 class FileRequest:
     """A file of at most `max_size` bytes, which is collected at `path`.
 
-    `origin` and `shareable`: see `Downloader.fetch`. `origin_error` is set while the origin is not
-    asked, because it has sent wrong bytes for this file. With `may_hash_later`, only the hashes
-    that verify the file have to be computed while it arrives.
+    `Downloader.fetch` explains `origin`, `shareable` and `reason`. `origin_error` is set while the
+    origin is not asked, because it has sent wrong bytes for this file. With `may_hash_later`, only
+    the hashes that verify the file have to be computed while it arrives.
     """
 
     record: FileRecord
@@ -51,6 +51,7 @@ class FileRequest:
     shareable: bool = True
     origin_error: DpipError | None = None
     may_hash_later: bool = False
+    reason: str = ""
 
 
 class StoredCopy(NamedTuple):

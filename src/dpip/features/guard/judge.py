@@ -12,13 +12,12 @@ import contextlib
 import os
 from dataclasses import replace
 from typing import TYPE_CHECKING, TypeVar
-from urllib.parse import unquote, urlsplit
 
 from msgspec import structs
 from packaging.utils import InvalidWheelFilename, parse_wheel_filename
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import index_root, location_of, origin, without_credentials
+from dpip.base.http.urls import filename_in, index_root, location_of, origin, without_credentials
 from dpip.base.popular_names import PROJECTS
 from dpip.features.guard.copies import Fault, Judgement, Suspects
 from dpip.features.guard.rules import NoticeKind, Subject, short_line, version_of
@@ -112,7 +111,7 @@ class RulesJudge:
         known = self._guard.catalog.files_of_all_indexes(name)
         files = [f for f in known if Subject(name, version_of(name, f.filename)).key == release]
         if copy.url:
-            filename = unquote(urlsplit(copy.url).path.rpartition("/")[2])
+            filename = filename_in(copy.url)
             named = [file for file in files if file.filename == filename]
             if copy.hashes:
                 # An index may give no hashes.
@@ -145,7 +144,7 @@ class RulesJudge:
         if own and any(own.has_listed(sha256=sha256) for sha256 in copy.hashes):
             return own
         if copy.url:
-            filename = unquote(urlsplit(copy.url).path.rpartition("/")[2])
+            filename = filename_in(copy.url)
             return scope.of_url(name, filename, copy.url, self._indexes_of_download(copy))
         if own is None:
             return None

@@ -26,7 +26,7 @@ from dpip.features.guard.rules import WITHHELD, Subject, version_of
 from dpip.features.guard.store import add_ruling
 from dpip.features.guard.uv_sweeper import UvSweeper
 from dpip.features.guard.watch import Holding, Watch
-from dpip.node.monitoring.refusals import Explainer, Refusal
+from dpip.node.explainer import Explainer, Refusal
 from dpip.node.service import Service
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import uploads_of

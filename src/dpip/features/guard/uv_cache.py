@@ -25,11 +25,10 @@ import shutil
 import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import unquote
 
 from dpip.base.errors import DpipError
 from dpip.base.http.pip_config import public_index
-from dpip.base.http.urls import without_credentials
+from dpip.base.http.urls import filename_in, without_credentials
 from dpip.features.guard.copies import (
     SHA256,
     SOURCE_TREE,
@@ -143,7 +142,7 @@ class UvCache:
             if len(text) == MAX_NOTE or len(urls) != 1:
                 continue
             url = without_credentials(urls.pop())
-            filename = unquote(url.rpartition("/")[2])
+            filename = filename_in(url)
             project, has_hash = project_from_filename(filename), any(h in hashes for h in noted)
             if project and (has_hash or is_wanted(project)):
                 yield Copy(project, version_of(project, filename), path, url=url, hashes=noted)

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.features.mirror.mirror import LiveScope
 from dpip.features.mirror.mirrored_pages import MirroredPages
+from dpip.node.explainer import Explainer, Refusal
 from dpip.node.index import UpstreamLayer
-from dpip.node.monitoring.refusals import Explainer, Refusal
 from dpip.simple.repository import ProjectNotFound
 
 if TYPE_CHECKING:

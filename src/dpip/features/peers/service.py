@@ -20,7 +20,7 @@ from dpip.features.peers.transfer.exchange import PeerExchange
 from dpip.features.peers.transfer.names import PeerFileNames
 from dpip.features.peers.transfer.server import PeerServer
 from dpip.node.access.policy import Access, Route
-from dpip.node.monitoring.refusals import Explainer, Refusal
+from dpip.node.explainer import Explainer, Refusal
 from dpip.node.routing import AND_BELOW
 from dpip.node.service import Service
 from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, forget_senders

@@ -21,8 +21,8 @@ from dpip.features.published.stand_ins import stand_in_files, stand_in_names
 from dpip.features.published.subscribed import CACHE, SCHEME
 from dpip.ipfs import CachedBlockstore, FailoverBlockstore
 from dpip.ipfs.remote import GatewayBlockstore, in_thread
+from dpip.node.explainer import Explainer, Refusal
 from dpip.node.index import UpstreamLayer
-from dpip.node.monitoring.refusals import Explainer, Refusal
 from dpip.simple.repository import ProjectNotFound
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.content_store import splits_archives

@@ -30,11 +30,12 @@ import logging
 import time
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import quote, unquote
 
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.base.http.urls import filename_in
 from dpip.base.system.files import write_atomically
 from dpip.cache.files.fetchers import FilesByUrl
 from dpip.cache.protocols import is_filtering
@@ -456,7 +457,7 @@ class MergedFiles(FilesByUrl):
 
     def published_url(self, url: str) -> str | None:
         """Return the publisher's URL for a file of upstream, if it lists the file. Blocks."""
-        filename = unquote(urlsplit(url).path.rpartition("/")[2])
+        filename = filename_in(url)
         listing = self._saved.get(project_from_filename(filename) or "")
         if listing is None or url.startswith(SCHEME):
             # The index lacks the project, or the URL is a publisher's already.

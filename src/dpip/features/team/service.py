@@ -36,8 +36,8 @@ from dpip.features.team.server import TeamServer
 from dpip.features.team.sources import NoInvitation, TeamIndex
 from dpip.features.team.stored_rules import Teams, leave_team, log_joining
 from dpip.node.access.policy import Access, Route
+from dpip.node.explainer import Explainer
 from dpip.node.index import NamedSource
-from dpip.node.monitoring.refusals import Explainer
 from dpip.node.relay.errors import NotOnThisIndex
 from dpip.node.service import Service
 from dpip.simple.routing import TEAM
@@ -51,8 +51,8 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import Endpoint, View
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
+    from dpip.node.explainer import Refusal
     from dpip.node.foundation import Foundation
-    from dpip.node.monitoring.refusals import Refusal
     from dpip.settings import Settings
     from dpip.store.databases import Databases
     from koinode.signing import PrivateKey

@@ -20,8 +20,9 @@ from typing import TYPE_CHECKING
 
 from dpip.base.handlers.requests import client_address
 from dpip.node.access.access_control import CROSS_SITE
+from dpip.node.explainer import UNAVAILABLE, UNKNOWN, Explainer, Refusal
 from dpip.simple.names import normalize, project_from_filename
-from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
+from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server import project_of_placeholder
 
 if TYPE_CHECKING:
@@ -47,39 +48,6 @@ MAX_CHECKED = 256 * 2**20
 _PAGE = re.compile(r"/(?:simple|pypi)/([^/]+)/")
 _PAGE_ON_HOST = re.compile(r"/upstream/.+/([^/]+)/")
 """Other indexes have their pages below any path, such as /whl/cpu/."""
-_UNKNOWN = frozenset({ProjectNotFound.slug, FileNotFound.slug})
-_UNAVAILABLE = frozenset({UpstreamUnavailable.slug, NotStored.slug})
-
-
-@dataclass(frozen=True, slots=True)
-class Refusal:
-    """Why a project, or some of its files, could not be installed."""
-
-    project: str
-    error: str
-    message: str
-    hint: str = ""
-
-    @property
-    def is_missing(self) -> bool:
-        """Whether the source has no such project or file, or cannot be reached."""
-        return self.error in _UNKNOWN | _UNAVAILABLE
-
-
-class Explainer:
-    """What a feature knows about a command that has failed. This one knows nothing."""
-
-    def left_out(self, names: list[str]) -> Refusal | None:
-        """Return why files are missing from the stored page of one of some projects. May block."""
-        return None
-
-    async def excluded(self, name: str) -> Refusal | None:
-        """Return why a project, or some of its files, never got onto a stored page."""
-        return None
-
-    def improve(self, refusal: Refusal) -> Refusal:
-        """Return a refusal with a better message or hint, if there is one."""
-        return refusal
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +112,7 @@ def refused(requests: Sequence[PackageRequest]) -> list[Refusal]:
     read = {request.page_of for request in requests if request.error is None}
     found = [r for r in found if r.error != ProjectNotFound.slug or r.project not in read]
     # Tools also ask for projects and metadata that need not exist.
-    return sorted(found, key=lambda refusal: refusal.error in _UNKNOWN)
+    return sorted(found, key=lambda refusal: refusal.error in UNKNOWN)
 
 
 def unsuitable(requests: Iterable[PackageRequest]) -> list[str]:
@@ -224,7 +192,7 @@ class Refusals:
         names = [name for name in unsuitable(requests) if name != "pip" or only_pip]
         if others := [refusal for refusal in refusals if refusal.project != "pip"]:
             # poetry asks for the JSON of a locked release, which is missing if it is withheld.
-            names = [each.project for each in others] if others[0].error in _UNKNOWN else []
+            names = [each.project for each in others] if others[0].error in UNKNOWN else []
         if withheld := await asyncio.to_thread(self._left_out, names):
             return withheld
         for refusal in refusals:
@@ -265,9 +233,9 @@ class Refusals:
             if refusal.is_missing and not (source and source.url):
                 message = f"{name} does not come from the public index, because it has a route"
                 return Refusal(name, refusal.error, message, "see `dpip rules route list`")
-        elif refusal.error in _UNKNOWN and (rule := await self._excluded(name)) is not None:
+        elif refusal.error in UNKNOWN and (rule := await self._excluded(name)) is not None:
             return rule
-        elif refusal.error in _UNAVAILABLE and (failure := index.upstream.health.failure):
+        elif refusal.error in UNAVAILABLE and (failure := index.upstream.health.failure):
             message = f"The upstream index does not answer. {failure.message}"
             if name not in failure.message:
                 # The last request that failed was for another project, whose URL would mislead.

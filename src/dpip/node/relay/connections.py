@@ -15,7 +15,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import header
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.credentials import FixedLogin
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import filename_in, origin
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.clients import IndexFailure
 from dpip.simple.client import TEMPORARY_STATUSES, IndexClient
@@ -190,7 +190,8 @@ class _ToolIndexClient(IndexClient):
     async def open_file(
         self, url: str, *, offset: int = 0, known: Validators | None = None
     ) -> AsyncIterator[FileStream]:
-        health, name = self.health, url.partition("?")[0].rpartition("/")[2]
+        health = self.health
+        name = filename_in(url)
         lost = NotStored(f"{name} is not stored, and its host does not respond", hint=_HINT)
         if health.is_silent(patient=True):
             raise lost

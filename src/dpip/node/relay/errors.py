@@ -48,10 +48,3 @@ class NotFollowed(FileNotFound):
 
 class OtherSource(ProjectNotFound):
     """The tool's index is not asked for a project, because the name has another source."""
-
-
-class KnownFileFailed(Exception):
-    """Carries an error past the snapshots: the file is known, so no other may stand in for it."""
-
-    def __init__(self, error: DpipError) -> None:
-        self.error = error

@@ -16,17 +16,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from typing import TYPE_CHECKING
-from urllib.parse import unquote
 
 from dpip.base.errors import DpipError
-from dpip.base.http.urls import location_of
+from dpip.base.http.urls import decoded_location, location_of
 from dpip.ipc.relay_protocol import FOLLOWED_PROJECT
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.access.sessions import has_token
 from dpip.node.default_indexes import JSON_API
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.relay.errors import NotFollowed, NotForPackages
-from dpip.node.relay.files_by_hash import PublicIndexFiles
 from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest, relative_prefix
 from dpip.node.relay.responses import with_notes
 from dpip.simple.codecs import render
@@ -52,10 +50,15 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.cache.files.files import Files
+    from dpip.cache.pages.cache import PageCache
+    from dpip.ipc.owner import Owner
     from dpip.node.access.policy import View
-    from dpip.node.core import NodeCore
-    from dpip.node.index import StandInFiles
+    from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.default_indexes import DefaultIndexes
+    from dpip.node.index import Index, StandInFiles
     from dpip.node.relay.host_links import Links
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.codecs import RenderedPage
     from dpip.simple.model import Project
     from dpip.simple.page import Page
@@ -66,20 +69,34 @@ if TYPE_CHECKING:
 class HostPaths:
     """Answers for a host of upstream from the node's own index.
 
-    `view` has the pages that the callers may see. Requests for files are handed to `serve_file`,
-    unless `PublicIndexFiles` finds them without a page.
+    `view` has the pages that the callers may see. Requests for files are handed to `serve_file`.
     """
 
-    def __init__(self, core: NodeCore, view: View, serve_file: ServeFile) -> None:
-        self._core = core
-        self._index = core.index
-        self._defaults = core.defaults
-        self._catalog = core.stored.catalog
+    def __init__(
+        self,
+        view: View,
+        serve_file: ServeFile,
+        *,
+        index: Index,
+        defaults: DefaultIndexes,
+        rules: ReleaseRules,
+        upstream_pages: PageCache,
+        files: Files,
+        access: PackageAccess,
+        owner: Owner,
+    ) -> None:
+        self._index = index
+        self._defaults = defaults
+        self._rules = rules
+        self._upstream_pages = upstream_pages
+        self._catalog = upstream_pages.catalog
+        self._files = files
+        self._access = access
+        self._owner = owner
         self._pages = view.pages
         self.is_reader = view.is_reader
         self.serve_file = serve_file
-        self._public_files = PublicIndexFiles(core)
-        self._links = HostLinks(core.defaults, self._catalog)
+        self._links = HostLinks(defaults, self._catalog)
         self._json = JsonResponses(view.pages, self._metadata)
 
     async def answer(
@@ -110,13 +127,11 @@ class HostPaths:
                 pages = ExtendedPages(pages, self._index.routes, only_if_pinned=is_uv)
             page = await pages.get(page_request(http, name, request.started))
             return await self.respond(request, page)
-        if found := JSON_API.fullmatch(location):
-            version = found["version"] or ""
-            page = await self._json.read(http, found["name"], version)
+        if in_api := JSON_API.fullmatch(location):
+            version = in_api["version"] or ""
+            page = await self._json.read(http, in_api["name"], version)
             links = await self._links_of(self.request(http, "", stand_in), page)
             return with_notes(await self._json.respond(http, page, links.urls, version), page)
-        if stand_in is None and (response := await self._public_files.answer(http, location)):
-            return response
         key = await self.key_of(self.request(http, location, stand_in))
         return await self.serve_file(http, key, location.rpartition("/")[2])
 
@@ -124,8 +139,12 @@ class HostPaths:
         self, http: Request, location: str, stand_in: StandInFiles | None = None
     ) -> HostRequest:
         """Return a request with what its caller may see."""
-        is_owner = has_token(self._core.owner, http)
+        is_owner = has_token(self._owner, http)
         return HostRequest(http, location, is_owner, self.is_reader, stand_in)
+
+    def location_of_page(self, name: str) -> str:
+        """Return where upstream has the page of a project."""
+        return f"{location_of(self._index.upstream.root)}{name}/"
 
     def has_uploads_for(self, http: Request, location: str, name: str) -> bool:
         """Return whether a project is extended, and the client of a request gets its uploads."""
@@ -179,7 +198,7 @@ class HostPaths:
                     record = self._find(request, name)
         if record is None:
             # No page lists it, but its release may be blocked.
-            await self._core.rules.check_file("", filename.removesuffix(METADATA_SUFFIX))
+            await self._rules.check_file("", filename.removesuffix(METADATA_SUFFIX))
             if FOLLOWED_FILES in location:
                 raise NotFollowed(f"{filename!r} is from an index that is not followed here")
             self._pass_on(request, name)
@@ -193,7 +212,7 @@ class HostPaths:
         snapshot's file that no page lists becomes known only when a lock file names its hash.
         """
         record = self._catalog.page_record(name)
-        is_current = record is not None and self._core.pages.upstream.client.is_current(record.etag)
+        is_current = record is not None and self._upstream_pages.client.is_current(record.etag)
         if is_current and all(self._catalog.lists(name, key) for key in request.locked.hashes):
             return
         with contextlib.suppress(DpipError):
@@ -209,27 +228,27 @@ class HostPaths:
         return render_with_placeholders(page, tool, links.urls, folder)
 
     def _find(self, request: HostRequest, name: str) -> FileRecord | None:
-        """Return the file at a location; if none is there, that with the same name.
+        """Return the record of the node's own index that answers the request for a file.
 
-        A mirror has other URLs than the public index, which a lock file names. On other hosts, a
-        file of the same name may belong to another index.
+        The candidates are the files of that name. One with the requested URL or a locked hash is
+        always right. Any other is taken only where the URL cannot mean a file of another index.
         """
         if self._index.is_private(name) and not self.is_reader:
             return None
         location = request.location.removesuffix(METADATA_SUFFIX)
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
-        found = self._catalog.files_named(name, filename, listed=self._index.is_private(name))
+        named = self._catalog.files_named(name, filename, listed=self._index.is_private(name))
         if request.stand_in is not None:
-            found = [one for one in found if (one.filename, one.sha256) in request.stand_in]
+            named = [one for one in named if (one.filename, one.sha256) in request.stand_in]
         if FOLLOWED_FILES in location:
-            return next((one for one in found if f"{FOLLOWED_FILES}{one.key}/" in location), None)
+            return next((one for one in named if f"{FOLLOWED_FILES}{one.key}/" in location), None)
         if self._index.has_snapshots():
             # A snapshot and the index may have different files under one name.
-            for record in found:
+            for record in named:
                 if record.key in request.locked.hashes:
                     return record
-        same = [record for record in found if unquote(location_of(record.url)) == location]
+        same = [record for record in named if decoded_location(record.url) == location]
         if same:
             return same[0]
         is_name_enough = (
@@ -240,26 +259,25 @@ class HostPaths:
             # A private name has one source, whichever host the link names.
             or self._index.is_private(name)
         )
-        return found[0] if found and is_name_enough else None
+        return named[0] if named and is_name_enough else None
 
     def _pass_on(self, request: HostRequest, name: str) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""
-        core, index = self._core, self._index
-        if core.settings.offline or not (self.is_reader and request.may_ask_host):
+        index = self._index
+        if index.upstream.is_offline or not (self.is_reader and request.may_ask_host):
             return
         # A rule that hides a file also holds for its host.
-        if core.rules.has_any or any(layer.hides_files for layer in index.layers):
+        if self._rules.has_any or any(layer.hides_files for layer in index.layers):
             return
         if not (index.is_private(name) or index.is_closed(name)):
             raise NotForPackages(f"this node has no such file of {name}")
 
     async def _metadata(self, key: str, filename: str) -> bytes:
         """Return the metadata of a file that the callers may have."""
-        core = self._core
-        if self.is_reader and key not in core.stored.owner_files:
-            return await core.files.any_metadata(key, filename)
-        await core.access.require_visible(key, filename, is_reader=self.is_reader)
-        return await core.files.metadata(key, filename)
+        if self.is_reader and key not in self._index.private_files.owner_files:
+            return await self._files.any_metadata(key, filename)
+        await self._access.require_visible(key, filename, is_reader=self.is_reader)
+        return await self._files.metadata(key, filename)
 
     async def _links_of(self, request: HostRequest, page: Page) -> Links:
         # Anybody but a reader has got the page of a decoy for a private name.

@@ -23,20 +23,29 @@ from dpip.store.catalog.file_records import OWN_INDEX
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.node.core import NodeCore
+    from dpip.node.default_indexes import DefaultIndexes
+    from dpip.node.index import Index
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.tool_request import ToolRequest
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import PageResponse
 
 
 class RelayedJson:
     """Decides who answers. `own` is the node's own index in the place of a host."""
 
-    def __init__(self, core: NodeCore, connections: ToolConnections, own: HostPaths) -> None:
-        self._index = core.index
-        self._rules = core.rules
-        self._defaults = core.defaults
+    def __init__(
+        self,
+        index: Index,
+        defaults: DefaultIndexes,
+        rules: ReleaseRules,
+        connections: ToolConnections,
+        own: HostPaths,
+    ) -> None:
+        self._index = index
+        self._rules = rules
+        self._defaults = defaults
         self._connections = connections
         self._own = own
 

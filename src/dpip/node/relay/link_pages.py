@@ -2,7 +2,7 @@
 
 Such a page takes the way of any other (`pages.py`), but lists files of many projects. So it has a
 filter of its own, which knows blocks and outages, but no cooldown. Its files are served as if the
-command had named their URLs (`direct_urls.py`), with the hashes on the page.
+command had named their URLs (`files/direct_urls.py`), with the hashes on the page.
 """
 
 from __future__ import annotations
@@ -31,24 +31,29 @@ from dpip.store.catalog.url_contents import (
 )
 
 if TYPE_CHECKING:
-    from dpip.node.core import NodeCore
+    from dpip.cache.pages.writes import PageWrites
     from dpip.node.index import StandInFiles
     from dpip.node.relay.tool_request import ToolRequest
+    from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page, PageRequest, PageResponse
+    from dpip.store.catalog.catalog import Catalog
 
 
 class LinkPages:
     """Reads the stored pages of `--find-links`. It is also their `PageFilter`."""
 
-    def __init__(self, core: NodeCore) -> None:
-        self._rules = core.rules
-        self._catalog = core.stored.catalog
-        self._writes = core.pages.writes
+    def __init__(self, rules: ReleaseRules, catalog: Catalog, writes: PageWrites) -> None:
+        self._rules = rules
+        self._catalog = catalog
+        self._writes = writes
 
-    async def with_listing(self, request: ToolRequest) -> ToolRequest:
-        """Return a request as a direct one, if a page of its command links to its URL."""
+    async def as_direct_request(self, request: ToolRequest) -> ToolRequest:
+        """Return a request for a file of `--find-links` as if the command had named its URL.
+
+        The hash in the link becomes the command's. Any other request is returned unchanged.
+        """
         context = request.context
-        if context.is_direct or not context.link_pages or request.filename != request.archive_name:
+        if context.is_direct or not context.link_pages or request.is_metadata:
             return request
         # The tool may have got the page a moment ago, before it was stored.
         await self._writes.finish(LINKS)

@@ -35,10 +35,14 @@ if TYPE_CHECKING:
 
     from starlette.responses import Response
 
-    from dpip.node.core import NodeCore
+    from dpip.cache.pages.nearest import NearestPages
     from dpip.node.default_indexes import DefaultIndexes
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.tool_request import ToolRequest
+    from dpip.node.rules import ReleaseRules
+    from dpip.settings import Settings
     from dpip.simple.client import Fetched
     from dpip.simple.page import Page, PageContent, PageResponse, Validators
     from dpip.store.catalog.file_records import FileRecord
@@ -62,32 +66,33 @@ class PageAddress:
 
 
 class ToolClient(PageClient):
-    """Sends the request of a tool. `is_own`: it is the same as the node's own."""
+    """Sends the request of a tool. It goes through `nearest` if it equals the node's own."""
 
     is_tool = True
 
     def __init__(
         self,
-        core: NodeCore,
+        settings: Settings,
+        defaults: DefaultIndexes,
         connections: ToolConnections,
         request: ToolRequest,
         address: PageAddress,
         *,
-        is_own: bool,
+        nearest: NearestPages | None,
     ) -> None:
-        settings, has_login = core.settings, connections.is_logged_in(request)
+        has_login = connections.is_logged_in(request)
         policy = FreshnessPolicy.for_tool(
             settings.page_max_age, has_login=has_login, offline=settings.offline
         )
         super().__init__(policy, connections.health(request), address.root)
         self.request, self.address = request, address
         self._connections = connections
-        self._nearest = core.pages.nearest if is_own else None
-        self._is_known_index = address.root in _known_indexes(core.defaults, request)
+        self._nearest = nearest
+        self._is_known_index = address.root in _known_indexes(defaults, request)
         self._is_usual_url = request.url == address.url
         # A public index has no login that could expire, so its 403 is that of an object store for a
         # missing page. Upstream's counts only if it is known for that: others read its pages.
-        is_listed = not is_own and core.defaults.public_hosts.lists(address.url)
+        is_listed = nearest is None and defaults.public_hosts.lists(address.url)
         is_public = is_listed or address.url.startswith(DENIES_UNKNOWN_NAMES)
         self._denies_unknown_names = is_public and not has_login
 
@@ -135,23 +140,35 @@ class ToolClient(PageClient):
 class RelayedPages:
     """Gets pages for tools."""
 
-    def __init__(self, core: NodeCore, connections: ToolConnections) -> None:
-        self._core = core
-        self._index = core.index
-        self._pages = core.pages
+    def __init__(
+        self,
+        settings: Settings,
+        *,
+        index: Index,
+        defaults: DefaultIndexes,
+        rules: ReleaseRules,
+        pages: Pages,
+        connections: ToolConnections,
+    ) -> None:
+        self._settings = settings
+        self._index = index
+        self._defaults = defaults
+        self._rules = rules
+        self._pages = pages
+        self._catalog = pages.upstream.catalog
         self._connections = connections
-        self.links = LinkPages(core)
+        self.links = LinkPages(rules, self._catalog, pages.writes)
 
     def address_in(self, request: ToolRequest) -> PageAddress | None:
         """Return the page that a request is for. An index is whatever has pages below it."""
         path = request.url.partition("?")[0]
         parent, _, last = path.removesuffix("/").rpartition("/")
         root, name = index_root(parent), unquote(last)
-        known = _known_indexes(self._core.defaults, request)
+        known = _known_indexes(self._defaults, request)
         # `--find-links` may also name a page of an index, which the rules of its project apply to.
         if request.url in request.context.link_pages and root not in known:
-            is_guarded = parent.endswith("/simple") and self._core.rules.has_any
-            if not is_guarded and index_root(path) not in self._core.defaults.roots:
+            is_guarded = parent.endswith("/simple") and self._rules.has_any
+            if not is_guarded and index_root(path) not in self._defaults.roots:
                 return PageAddress(request.url, LINKS)
         if root is None or not is_valid_name(name):
             return None
@@ -172,7 +189,7 @@ class RelayedPages:
 
     async def answer(self, request: ToolRequest, address: PageAddress) -> Response:
         """Return what the index answers, under the rules. Raises NotForPackages."""
-        await self._core.rules.wait_until_loaded()
+        await self._rules.wait_until_loaded()
         if request.http.method != "GET":
             raise NotForPackages("only complete pages are cached")
         has_rules, client = self._has_rules(request, address), self._client(request, address)
@@ -210,7 +227,7 @@ class RelayedPages:
 
     async def filtered(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a page as anybody may see it. Raises IndexRefusal and as `PageCache` does."""
-        await self._core.rules.wait_until_loaded()
+        await self._rules.wait_until_loaded()
         return await self._filtered(self._client(request, address), is_anonymous=True)
 
     async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
@@ -230,7 +247,7 @@ class RelayedPages:
         """Return whether a reachable extra index of a command has a project, or may have it."""
         for root in request.context.extra_indexes:
             address = PageAddress(root, page.name)
-            if root in self._core.defaults.roots or not await self.may_ask(request, address):
+            if root in self._defaults.roots or not await self.may_ask(request, address):
                 continue
             try:
                 other = await self.look_up(request, address)
@@ -239,7 +256,7 @@ class RelayedPages:
             except IndexRefusal as refusal:
                 # Only the tool has the credentials for that index. In a closed network, where every
                 # public package comes from a snapshot, its refusal is no reason for doubt.
-                is_known = self._core.stored.catalog.for_index(root).revision(page.name) is not None
+                is_known = self._catalog.for_index(root).revision(page.name) is not None
                 is_hidden = refusal.status not in {404, 410} and not page.is_outage
                 if (is_known or is_hidden) and not refusal.is_stale:
                     return True
@@ -250,9 +267,9 @@ class RelayedPages:
     def lists(self, request: ToolRequest, address: PageAddress, *, if_current: bool) -> bool:
         """Return whether a stored page has the hash that a command gives for a file."""
         index_url = self._index_url(request.for_page(address.url), address)
-        catalog = self._pages.upstream.catalog.for_index(index_url)
+        catalog = self._catalog.for_index(index_url)
         age = time.time() - catalog.confirmed_at(address.name)
-        if if_current and age >= self._core.settings.page_max_age:
+        if if_current and age >= self._settings.page_max_age:
             return False
         return catalog.lists(address.name, request.context.sha256)
 
@@ -272,7 +289,7 @@ class RelayedPages:
     async def _may_postpone(self, request: ToolRequest, address: PageAddress) -> bool:
         """Return whether a file can be served before its page is in the catalog."""
         if self._index_url(request, address) != OWN_INDEX:
-            # `files.py` takes the files of a postponed page for those of the node's own index.
+            # `files/listings.py` takes the files of a postponed page for those of upstream.
             return False
         if await self._pages.has_peers():
             # Peers get only the files that a stored page lists.
@@ -304,7 +321,10 @@ class RelayedPages:
 
     def _client(self, request: ToolRequest, address: PageAddress) -> ToolClient:
         is_own = self._index_url(request, address) == OWN_INDEX
-        return ToolClient(self._core, self._connections, request, address, is_own=is_own)
+        nearest = self._pages.nearest if is_own else None
+        return ToolClient(
+            self._settings, self._defaults, self._connections, request, address, nearest=nearest
+        )
 
     def _index_url(self, request: ToolRequest, address: PageAddress) -> str:
         """Return under which index of the catalog a page is stored."""
@@ -317,7 +337,12 @@ class RelayedPages:
     def _has_rules(self, request: ToolRequest, address: PageAddress) -> bool:
         if address.name == LINKS:
             return False
-        return self._core.rules.concern(self._index_url(request, address), address.name)
+        return self._rules.concern(self._index_url(request, address), address.name)
+
+
+def is_anonymous(content: PageContent) -> bool:
+    """Return whether a page is known to have come without credentials."""
+    return content.response is not None and not content.response.has_login
 
 
 def _known_indexes(defaults: DefaultIndexes, request: ToolRequest) -> set[str]:

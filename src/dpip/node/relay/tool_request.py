@@ -10,9 +10,10 @@ from urllib.parse import quote
 
 from dpip.base.handlers.requests import header
 from dpip.base.http.connection_settings import Identity
-from dpip.base.http.urls import origin
+from dpip.base.http.urls import decoded_location, origin
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, LOCKED_HASHES
 from dpip.simple.client import ACCEPT
+from dpip.simple.names import project_from_filename
 from dpip.simple.page import Freshness, LockedFiles
 from dpip.simple.server import METADATA_SUFFIX, freshness_of
 
@@ -48,19 +49,55 @@ class ToolRequest:
         return self.page_url or self._target
 
     @cached_property
-    def location(self) -> str:
-        """The host and the unquoted path."""
+    def original_location(self) -> str:
+        """The host and the path that the client has named. The server has decoded the path."""
         return str(self.http["path"].split("/", 2)[2])
 
     @property
+    def location(self) -> str:
+        """The host and the decoded path. Compare this, and not `url`: tools quote differently."""
+        return self.original_location
+
+    @property
     def filename(self) -> str:
-        """The last part of the path."""
+        """The last part of the decoded path."""
         return self.location.rpartition("/")[2]
+
+    @property
+    def is_metadata(self) -> bool:
+        """Whether the request is for the metadata file of an archive (PEP 658)."""
+        return self.location.endswith(METADATA_SUFFIX)
 
     @property
     def archive_name(self) -> str:
         """The name of the archive that is requested, or whose metadata is."""
         return self.filename.removesuffix(METADATA_SUFFIX)
+
+    @property
+    def archive_url(self) -> str:
+        """The URL of that archive."""
+        return self.url.removesuffix(METADATA_SUFFIX)
+
+    @cached_property
+    def project(self) -> str:
+        """The normalized project of that archive; empty if the name is not that of a release."""
+        return project_from_filename(self.archive_name) or ""
+
+    def is_for(self, link: str) -> bool:
+        """Return whether a link on a page leads to the requested archive.
+
+        Its query does not count: that may be a signature, which differs on each page.
+        """
+        if not link.startswith(("http://", "https://")):
+            return False
+        path = self.location.removesuffix(METADATA_SUFFIX).partition("/")[2]
+        try:
+            return (
+                origin(link) == origin(self.url)
+                and decoded_location(link).partition("/")[2] == path
+            )
+        except ValueError:
+            return False  # its port is invalid
 
     @property
     def accept(self) -> str:

@@ -10,10 +10,10 @@ from __future__ import annotations
 import re
 from html import escape, unescape
 from typing import TYPE_CHECKING
-from urllib.parse import unquote
 
 from msgspec.structs import replace
 
+from dpip.base.http.urls import filename_in
 from dpip.simple.codecs.json_codec import absolute, check_version
 from dpip.simple.model import (
     SDIST_SUFFIXES,
@@ -70,7 +70,7 @@ class HtmlPage:
 
     def _add_link(self, attributes: Mapping[str, str], text: str, end: int) -> None:
         url, _, fragment = attributes.get("href", "").strip().partition("#")
-        filename = _filename(url)
+        filename = filename_in(url)
         if not filename.endswith(_ARCHIVES) and (content := _LINK_TEXT.match(text, end)):
             # A link such as "/download?id=1" has the name only in its text.
             shown = _unescape(_MARKUP.sub("", content[0])).strip()
@@ -125,12 +125,6 @@ def decode_html_page(
         status_reason=page.meta.get("pypi:project-status-reason"),
         last_serial=page.serial,
     )
-
-
-def _filename(url: str) -> str:
-    folder, _, name = url.partition("?")[0].rpartition("/")
-    is_host = folder == "/" or folder.endswith(":/")
-    return "" if is_host else unquote(name)
 
 
 def _to_file(filename: str, url: str, fragment: str, attributes: Mapping[str, str]) -> File:
@@ -222,7 +216,13 @@ _PLAIN_LINK = re.compile(
 )
 
 
-def with_urls_containing(body: bytes, text: str) -> bytes:
-    """Return a page without the links whose URL lacks some text. Unusual markup stays."""
-    wanted = text.encode()
-    return _PLAIN_LINK.sub(lambda link: link[0] if wanted in link[1] else b"", body)
+def with_files_named(body: bytes, filename: str) -> bytes:
+    """Return a page without the links to other archives. Unusual markup stays."""
+
+    def kept(link: re.Match[bytes]) -> bytes:
+        if not link[1].isascii():
+            return link[0]  # its meaning depends on the charset of the page
+        name = filename_in(_unescape(link[1].decode()))
+        return b"" if name != filename and name.endswith(_ARCHIVES) else link[0]
+
+    return _PLAIN_LINK.sub(kept, body)

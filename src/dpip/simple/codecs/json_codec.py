@@ -255,16 +255,16 @@ def _sent(file: File) -> _SentFile:
 
 
 class _Link(msgspec.Struct, gc=False):
-    url: str = ""
+    filename: str = ""
 
 
-def with_urls_containing(body: bytes, text: str) -> bytes:
-    """Return a page with only the files whose URL has some text. An invalid page stays as it is."""
+def with_files_named(body: bytes, filename: str) -> bytes:
+    """Return a page with only the files of one name. An invalid page stays as it is."""
     try:
         page = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
         files = msgspec.json.decode(page["files"], type=list[msgspec.Raw])
         links = msgspec.json.decode(page["files"], type=list[_Link])
     except (ValueError, KeyError, RecursionError, msgspec.DecodeError):
         return body
-    kept = [file for file, link in zip(files, links, strict=True) if text in link.url]
+    kept = [file for file, link in zip(files, links, strict=True) if link.filename == filename]
     return msgspec.json.encode({**page, "files": kept})

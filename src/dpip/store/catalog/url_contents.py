@@ -2,7 +2,7 @@
 
 The store is by hash, and a lock file may claim any hash for any URL. So the content of a URL is
 noted only when that very URL has sent every byte of it. The note has the host's validators, with
-which the node asks whether the content is still the same (`node/relay/direct_urls.py`).
+which the node asks whether the content is still the same (`node/relay/files/direct_urls.py`).
 
 A page of `--find-links` is stored like the page of a project: as the only one of an index that has
 the page's URL.
@@ -16,16 +16,16 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urljoin
 
-from dpip.base.http.urls import MAX_REDIRECTS, location_of, origin, without_credentials
+from dpip.base.http.urls import MAX_REDIRECTS, filename_in, location_of, origin, without_credentials
+from dpip.ipfs.archive import is_sha256
 from dpip.simple.filenames import is_safe_filename, release_of
 from dpip.simple.page import Validators
-from dpip.store.catalog.file_records import UNVERIFIED
+from dpip.store.catalog.file_records import PUBLIC_URLS, UNVERIFIED, FileRecord
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from dpip.store.catalog.catalog import Catalog
-    from dpip.store.catalog.file_records import FileRecord
 
 LINKS = "find_links"
 """In place of a project's name, for a page of `--find-links`. No normalized name looks like it."""
@@ -50,6 +50,25 @@ def url_digest(storable: str) -> str:
     segments = [unquote(each) for each in location_of(storable).split("/")[1:]]
     identity = json.dumps([origin(storable), segments, storable.partition("?")[2]])
     return hashlib.sha256(identity.encode()).hexdigest()
+
+
+def record_at(
+    url: str, project: str, filename: str, key: str, index_url: str = PUBLIC_URLS
+) -> FileRecord:
+    """Return the record of a file that is found without a page, in one of the indexes `BY_URL`.
+
+    `key` is its SHA-256, the key of its `DigestPath`, or empty if no hash is known.
+    """
+    # The query may be a token, so it is never stored. The download uses the tool's own URL.
+    url = storable_url(url)
+    return FileRecord(
+        key=key or f"url-{url_digest(url)}",
+        filename=filename,
+        project=project,
+        url=url,
+        sha256=key if is_sha256(key) else None,
+        index_url=index_url,
+    )
 
 
 def note_content(catalog: Catalog, file: FileRecord, content: UrlContent) -> Future[None]:
@@ -102,7 +121,7 @@ def release_name(url: str) -> str:
     That is its own name if it says a project and a version. Others, such as `v1.0.tar.gz`, get a
     project that is named after the URL: many repositories have a file of that name.
     """
-    filename = unquote(location_of(url).rpartition("/")[2])
+    filename = filename_in(url)
     if is_safe_filename(filename) and release_of(filename):
         return filename
     suffix = ".zip" if filename.endswith(".zip") else ".tar.gz"

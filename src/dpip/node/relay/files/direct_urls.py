@@ -1,6 +1,6 @@
 """Archives that a command names by their URL, as in `lamp @ https://…`, and not on an index.
 
-With a hash, such a file is found like any other (`files.py`). Without one, nobody can vouch for it
+With a hash, such a file is found like any other. Without one, nobody can vouch for it
 but its host: no page, no peer, and no lock file of an earlier command. So it is what that very URL
 has sent last (`store/catalog/url_contents.py`). Each time, the host is asked whether that has
 changed; only if it cannot be asked is the stored copy sent as it is. If the host has
@@ -13,50 +13,48 @@ unless the URL is known to have it: a lock file with a wrong hash would change l
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.node.relay.errors import NotForPackages
+from dpip.node.relay.files.model import LastDownload
 from dpip.simple.repository import FileNotFound, NoResponse, UpstreamUnavailable
-from dpip.store.catalog.url_contents import has_had_login, last_content, note_login
+from dpip.store.catalog.url_contents import has_had_login, last_content, note_login, record_at
 
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.node.core import NodeCore
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.simple.page import Validators
-
-
-class UsableCopy(NamedTuple):
-    """The stored archive of a URL. `is_stale`: its host could not be asked about it."""
-
-    sha256: str
-    is_stale: bool
-    is_deleted: bool = False
+    from dpip.store.catalog.catalog import Catalog
 
 
 class DirectUrls:
     """Knows what the URLs of archives have."""
 
-    def __init__(self, core: NodeCore, connections: ToolConnections) -> None:
-        self._index = core.index
-        self._catalog = core.stored.catalog
-        self._pages = core.pages
+    def __init__(
+        self, index: Index, catalog: Catalog, pages: Pages, connections: ToolConnections
+    ) -> None:
+        self._index = index
+        self._catalog = catalog
+        self._pages = pages
         self._connections = connections
 
-    async def usable_copy(self, request: ToolRequest) -> UsableCopy | None:
+    async def usable_copy(self, request: ToolRequest) -> LastDownload | None:
         """Return the copy that answers a request without a hash; None if it takes a download.
 
-        Raises NotForPackages if the host refuses, so that the tool sees how.
+        Raises NotForPackages if the host refuses, so that the tool sees how. Raises FileNotFound
+        if the host has deleted the file, and the owner has not chosen to keep it.
         """
         if has_login := self._connections.is_logged_in(request):
             note_login(self._catalog, request.url)
         last = last_content(self._catalog, request.url, is_verified=request.is_verified)
         if last is None:
             return None
-        stale = UsableCopy(last.sha256, is_stale=True)
+        stale = LastDownload(sha256=last.sha256, is_unconfirmed=True)
         if self._connections.is_down(request):
             return stale
         asking = asyncio.create_task(self._is_unchanged(request, last.validators))
@@ -64,12 +62,14 @@ class DirectUrls:
             await self._connections.health(request).wait_for(asking, None)
             if not asking.done():
                 return stale
-            return UsableCopy(last.sha256, is_stale=False) if asking.result() else None
+            return LastDownload(sha256=last.sha256) if asking.result() else None
         except FileNotFound as error:
             # Some hosts hide a file behind 404, and tools try without their login first.
             if has_had_login(self._catalog, request.url) and not has_login:
                 raise NotForPackages(error.message) from None
-            return UsableCopy(last.sha256, is_stale=False, is_deleted=True)
+            file = record_at(request.url, request.project, request.archive_name, last.sha256)
+            await asyncio.to_thread(self._pages.deleted.require_kept, file)
+            return LastDownload(sha256=last.sha256, is_deleted=True)
         except DpipError as error:
             # A refused login is an UpstreamUnavailable too, but no temporary one.
             is_temporary = isinstance(error, UpstreamUnavailable) and error.retry_after is not None

@@ -13,7 +13,7 @@ buckets have many tenants. And anybody can answer for a host whose certificate i
    has a login or another index there.
 5. Without a hash, the file may be replaced at any time, so the host is asked if it can be.
 
-A hash that the command itself gives, as in a lock file, needs no page at all: see `files.py`.
+A hash that the command itself gives, as in a lock file, needs no page at all: see `decision.py`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from dpip.base.http.urls import origin
 
 
-class FileDecision(enum.Enum):
+class ClaimDecision(enum.Enum):
     """What to do with a claim."""
 
     IGNORE = "it does not count for this request"
@@ -69,28 +69,28 @@ class WantedFile:
     """Whether the tool wants the content, and the host is not known to be down."""
 
 
-def decide(claim: PageClaim, wanted: WantedFile) -> FileDecision:
+def decide(claim: PageClaim, wanted: WantedFile) -> ClaimDecision:
     """Return what to do with a claim about the URL that is wanted."""
     if wanted.is_verified and not claim.is_verified:
-        return FileDecision.IGNORE
+        return ClaimDecision.IGNORE
     if claim.is_verified and not wanted.is_verified and not claim.has_hash:
         # Nothing would check this download, and verified requests would get it later.
-        return FileDecision.IGNORE
+        return ClaimDecision.IGNORE
     is_read = claim.index_url in wanted.read_from
     if is_read and claim.has_hash:
-        return FileDecision.USE
+        return ClaimDecision.USE
     is_used = claim.is_default or is_read or claim.index_url in wanted.indexes
     # For the users of an index, a query is a signature that changes. But it may also select a file.
     if not is_used and not (claim.was_downloaded and _query(claim.url) == _query(wanted.url)):
-        return FileDecision.IGNORE
+        return ClaimDecision.IGNORE
     if not (claim.was_downloaded or _has_files_at_host(claim, wanted)):
         if claim.index_url not in wanted.indexes:
-            return FileDecision.IGNORE
-        return FileDecision.CONFIRM if claim.is_stored else FileDecision.USE
+            return ClaimDecision.IGNORE
+        return ClaimDecision.CONFIRM if claim.is_stored else ClaimDecision.USE
     is_certain = claim.was_downloaded and claim.has_hash
     if claim.is_stored and not is_certain and wanted.may_revalidate:
-        return FileDecision.REVALIDATE
-    return FileDecision.USE
+        return ClaimDecision.REVALIDATE
+    return ClaimDecision.USE
 
 
 def _query(url: str) -> str:

@@ -1,0 +1,7 @@
+"""The one way for a file that is requested by its URL.
+
+model.py        the terms: what is asked, what is known, and the plan
+decision.py     makes the plan: the hash, who may have the file, its sources, and why. Pure.
+lookups.py      finds out what the decision asks for, with `listings.py` and `direct_urls.py`
+serving.py      carries the plan out; `late_pages.py` fetches the pages that it did without
+"""

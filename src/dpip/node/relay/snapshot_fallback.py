@@ -1,0 +1,93 @@
+"""Answers from snapshots for a host that cannot be reached.
+
+A lock file names the index of the machine on which it was made, and behind an air gap that index
+does not exist. The layers of the node's index say which files the user has brought for this case.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.node.relay.link_pages import page_of_snapshots
+from dpip.simple.names import project_from_filename
+from dpip.simple.server import naming_outage, page_request
+from dpip.store.catalog.url_contents import LINKS, release_name
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from starlette.responses import Response
+
+    from dpip.node.index import StandInFiles, UpstreamLayer
+    from dpip.node.relay.connections import ToolConnections
+    from dpip.node.relay.host_paths import HostPaths
+    from dpip.node.relay.tool_request import ToolRequest
+    from dpip.simple.page import PageSource
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SnapshotFallback:
+    """Its methods return None if no snapshot has what is requested, or if the host is there."""
+
+    layers: Sequence[UpstreamLayer]
+    pages: PageSource
+    own: HostPaths
+    connections: ToolConnections
+
+    async def file(self, request: ToolRequest) -> Response | None:
+        """Return the file of a snapshot that has the requested name."""
+        location = request.location
+        archive = request.archive_name
+        if request.context.is_direct:
+            archive = release_name(request.url)
+            location = f"{location.rpartition('/')[0]}/{archive}"
+        name = project_from_filename(archive)
+        files = await self._files_of(name) if name else frozenset()
+        if all(filename != archive for filename, _ in files) or await self._has_host(request):
+            return None
+        return naming_outage(await self.own.answer(request.http, location, files))
+
+    async def page(self, request: ToolRequest, name: str) -> Response | None:
+        """Return a page with the files that snapshots have of a project, or of all for LINKS."""
+        files = await self._files_of(name)
+        if not files or await self._has_host(request):
+            return None
+        if name == LINKS:
+            return naming_outage(page_of_snapshots(await self._without_displacing(request, files)))
+        location = self.own.location_of_page(name)
+        return naming_outage(await self.own.answer(request.http, location, files))
+
+    async def _has_host(self, request: ToolRequest) -> bool:
+        """Return whether the host is there. Then its own answer counts, even if that is 404."""
+        if self.connections.is_down(request):
+            return False
+        return await self.connections.health(request).accepts_connections()
+
+    async def _files_of(self, name: str) -> StandInFiles:
+        files: StandInFiles = frozenset()
+        for layer in self.layers:
+            # A page of --find-links may list any project.
+            for each in await layer.stand_in_names() if name == LINKS else [name]:
+                files |= await layer.stand_in_files(each)
+        return files
+
+    async def _without_displacing(self, request: ToolRequest, files: StandInFiles) -> StandInFiles:
+        """Return those files of snapshots that their project's page offers without a warning.
+
+        Tools choose among the files of `--find-links` and of their index together.
+        """
+
+        async def offered(name: str) -> StandInFiles:
+            try:
+                page = await self.pages.get(page_request(request.http, name))
+            except DpipError:
+                return frozenset()
+            listed = (await page.decode()).files
+            usable = (file for file in listed if file.yanked is None or page.is_outage)
+            return files.intersection((file.filename, file.sha256) for file in usable)
+
+        names = {project_from_filename(filename) for filename, _ in files}
+        return frozenset().union(*await asyncio.gather(*map(offered, filter(None, names))))
