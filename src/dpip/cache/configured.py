@@ -20,6 +20,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
+from dpip.base.backoff import backoff
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
@@ -232,10 +233,12 @@ class ConfiguredIndex:
         health.is_watched = True
         while True:
             await health.has_failed.wait()
-            pause = self._settings.timeouts.upstream_check
+            first = self._settings.timeouts.upstream_check
+            failures = 0
             while health.failure is not None:
-                await asyncio.sleep(pause)
-                pause = min(2 * pause, LONGEST_PAUSE)
+                failures += 1
+                delay = backoff(failures, first=first, longest=max(first, LONGEST_PAUSE))
+                await asyncio.sleep(delay)
                 if await self._is_answered(*self._last_failed):
                     health.note_answer()
                     health.recoveries += 1

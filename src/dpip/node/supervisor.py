@@ -12,6 +12,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dpip.base.backoff import backoff
 from dpip.base.errors import DpipError
 from dpip.ipfs.errors import IpfsError
 from koinode import KoiError
@@ -34,7 +35,7 @@ SETTLED_ROUND = 15.0
 
 def restart_pause(failures: int, longest: float = LONGEST_PAUSE) -> float:
     """Return the seconds to wait after that many failures in a row."""
-    return min(longest, FIRST_PAUSE * 2.0 ** min(failures - 1, 16))
+    return backoff(failures, first=FIRST_PAUSE, longest=longest)
 
 
 def aligned_pause(seconds: float, now: float) -> float:

@@ -19,6 +19,7 @@ from ..protocol.api_models import BundlesPayload, FetchBundles, FetchManifests, 
 from ..protocol.consts import FETCH_BUNDLES_PATH, FETCH_MANIFESTS_PATH
 from ..protocol.errors import ErrorType
 from ..protocol.event import EventType
+from .backoff import next_delay
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
@@ -78,7 +79,7 @@ class CatchUp:
             except KoiError as error:
                 logger.info("cannot catch up with %s: %s", node, error)
                 await self._caller.pause(node, pause)
-                pause = min(pause * 2, MAX_PAUSE)
+                pause = next_delay(pause, MAX_PAUSE)
                 if self._caller.graph.get_node_profile(node) is not None:
                     wanted.update(types)
 

@@ -13,6 +13,7 @@ from ..protocol.api_models import BundlesPayload, FetchBundles
 from ..protocol.consts import FETCH_BUNDLES_PATH
 from ..protocol.event import EventType
 from ..rid import RID, KoiNetNode
+from .backoff import next_delay
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -71,7 +72,7 @@ async def join(contact: Contact, caller: Caller, is_connected: Callable[[], bool
                 "the first contact %s has not answered the introduction; is it a coordinator?",
                 contact.url,
             )
-        pause *= 2
+        pause = next_delay(pause)
 
 
 async def introduce(
@@ -99,7 +100,7 @@ async def introduce(
                 "first contact failed, retrying in %.1f s: %s%s", pause, error, hint, exc_info=fault
             )
             await runner.sleep(pause)
-            pause = min(pause * 2, MAX_PAUSE)
+            pause = next_delay(pause, MAX_PAUSE)
         else:
             return
 

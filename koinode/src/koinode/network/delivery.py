@@ -23,6 +23,7 @@ from ..protocol.errors import ErrorType
 from ..protocol.event import Event
 from ..protocol.node import NodeType
 from ..rid import RID, KoiNetNode
+from .backoff import next_delay
 from .caller import SEQUENCE_HEADER, Caller
 
 if TYPE_CHECKING:
@@ -125,7 +126,7 @@ class Delivery:
                     self._pausing.add(target)
                     await self._caller.pause(target, pause)
                     self._pausing.discard(target)
-                    pause = min(pause * 2, MAX_PAUSE)
+                    pause = next_delay(pause, MAX_PAUSE)
                     continue
                 pause = FIRST_PAUSE
                 self._faults.pop(target, None)

@@ -17,6 +17,7 @@ Each provider is checked soon after it becomes known, then at intervals that dou
 from __future__ import annotations
 
 import logging
+import math
 import random
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -30,6 +31,7 @@ from ..protocol.consts import FETCH_MANIFESTS_PATH
 from ..protocol.edge import EdgeStatus
 from ..protocol.event import Event, EventType
 from ..protocol.node import NodeType
+from .backoff import next_delay
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -82,7 +84,8 @@ class Schedule:
 
     def postpone(self, now: datetime) -> None:
         """Schedule the next check. Without a subscription, the interval has no upper limit."""
-        self.interval = min(self.interval * 2, LONGEST) if self.is_subscribed else self.interval * 2
+        longest = LONGEST.total_seconds() if self.is_subscribed else math.inf
+        self.interval = timedelta(seconds=next_delay(self.interval.total_seconds(), longest))
         self.at = now + self.interval
 
 

@@ -5,13 +5,15 @@ it opened the file (`open_shared`). Even then, the name may stay taken until the
 closed it. So `replace` and `remove` first move such a file out of the way. Virus scanners open new
 files without allowing anything, but only for a moment: these two functions wait for them.
 
-Imports only modules that are loaded anyway, because repeated commands must be fast.
+Imports only modules that are tiny or loaded anyway, because repeated commands must be fast.
 """
 
 import os
 import stat
 import sys
 import time
+
+from dpip.base.backoff import backoff
 
 if sys.platform == "win32":
     from threading import Lock
@@ -155,15 +157,16 @@ def _discard(path: str) -> None:
 
 
 def _patiently(action: "Callable[[], None]") -> None:
-    deadline, pause = time.monotonic() + PATIENCE, 0.005
+    deadline = time.monotonic() + PATIENCE
+    failures = 0
     while True:
         try:
             return action()
         except PermissionError:
             if time.monotonic() > deadline:
                 raise
-        time.sleep(pause)
-        pause = min(2 * pause, 0.1)
+        failures += 1
+        time.sleep(backoff(failures, first=0.005, longest=0.1))
 
 
 def create(path: "Path", mode: int = 0o666) -> "BinaryIO":

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any
 
 from cachetools import LRUCache
 
+from dpip.base.backoff import backoff
 from dpip.base.errors import DpipError
 from dpip.cache.files.file_transfer import FileTransfer
 from dpip.cache.files.partial_download import Editions, PartialDownload, delete_part
@@ -101,7 +102,7 @@ class _InvalidFile:
         pause = 0.0
         if self.times > 1:
             # One failure may be an accident, and the installer's own retry should get the file.
-            pause = min(MAX_RETRY_DELAY, 4.0 ** min(self.times - 1, 9))
+            pause = backoff(self.times - 1, first=4.0, longest=MAX_RETRY_DELAY, factor=4)
         return self.failed_at + pause - now
 
 

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
 
+from dpip.base.backoff import backoff
 from dpip.simple.page import Freshness
 
 if TYPE_CHECKING:
@@ -130,7 +131,7 @@ def retry_after(
 
 def retry_delay(failures: int, policy: FreshnessPolicy) -> float:
     """Return the delay in seconds after that many consecutive failures."""
-    return min(policy.max_delay, policy.first_delay * 2.0 ** min(failures - 1, 16))
+    return backoff(failures, first=policy.first_delay, longest=policy.max_delay)
 
 
 def is_older(before: int | None, serial: int | None, *, empty: bool) -> bool:

@@ -7,6 +7,7 @@ import contextlib
 import time
 from typing import TYPE_CHECKING, NoReturn
 
+from dpip.base.backoff import backoff
 from dpip.features.peers.client import PeerClient
 from dpip.features.peers.discovery.addresses import PeerAddresses
 from dpip.features.peers.discovery.dns import DnsDiscovery
@@ -61,7 +62,7 @@ class PeerNetwork:
             cluster = DnsDiscovery(settings.cluster, settings.peer_port, self.addresses)
             self._discoveries.append(cluster)
         try:
-            pause = 1.0
+            searches = 0
             wait = (
                 timeouts.peer_search if settings.lan or settings.cluster else timeouts.peer_greeting
             )
@@ -70,8 +71,8 @@ class PeerNetwork:
                 self.refresh()
                 await self.table.wait_greeted(wait)
                 self._has_searched.set()
-                await asyncio.sleep(pause)
-                pause = min(2 * pause, SEARCH_INTERVAL)
+                searches += 1
+                await asyncio.sleep(backoff(searches, first=1.0, longest=SEARCH_INTERVAL))
         finally:
             discoveries, self._discoveries, self.local.port = self._discoveries, [self._koi], 0
             self.addresses.configure(None)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 from urllib.parse import urlsplit
 
+from dpip.base.backoff import backoff
 from dpip.base.errors import DpipError
 
 if TYPE_CHECKING:
@@ -102,7 +103,7 @@ class Peer:
     @property
     def pause(self) -> float:
         """Seconds until the next attempt after a failure."""
-        return min(LONGEST_PAUSE, FIRST_PAUSE * 2.0 ** min(self.failures, 10))
+        return backoff(self.failures + 1, first=FIRST_PAUSE, longest=LONGEST_PAUSE)
 
 
 @dataclass(slots=True)

@@ -11,6 +11,8 @@ import contextlib
 import time
 from typing import TYPE_CHECKING
 
+from dpip.base.backoff import backoff
+
 from ..errors import IpfsError
 from ..ipns.keys import parse_name
 from ..ipns.records import SECOND
@@ -38,8 +40,8 @@ class NameFollower:
         self._clock = clock
         self._last: dict[str, bytes] = {}
         """The daemon's last answer for each name."""
-        self._absent: dict[str, tuple[float, int]] = {}
-        """For each name without a record: the last pause in seconds, and when it ends."""
+        self._absent: dict[str, tuple[int, int]] = {}
+        """For each name without a record: the number of failed checks, and when the next is due."""
 
     def step(self, names: Iterable[str]) -> int:
         """Check the names that are due; return the number of new records.
@@ -54,14 +56,15 @@ class NameFollower:
         return sum(map(self._check, names))
 
     def _check(self, name: str) -> bool:
-        pause, due = self._absent.get(name, (POLL_INTERVAL, 0))
+        failures, due = self._absent.get(name, (0, 0))
         if self._clock() < due:
             return False
         try:
             raw = self._kubo.name_get(name)
         except IpfsError:
-            pause = min(MAX_RETRY_DELAY, 2 * pause)
-            self._absent[name] = pause, self._clock() + int(pause * SECOND)
+            failures += 1
+            delay = backoff(failures, first=2 * POLL_INTERVAL, longest=MAX_RETRY_DELAY)
+            self._absent[name] = failures, self._clock() + int(delay * SECOND)
             return False
         self._absent.pop(name, None)
         if raw != self._last.get(name):

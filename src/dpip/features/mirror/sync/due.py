@@ -15,6 +15,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
+from dpip.base.backoff import backoff
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
@@ -121,7 +123,7 @@ def judge_page(
 
 def retry_delay(failures: int) -> float:
     """Return the seconds to wait after so many consecutive failures: one, then doubling."""
-    return min(MAX_RETRY_DELAY, 2.0 ** min(failures - 1, 20))
+    return backoff(failures, first=1.0, longest=MAX_RETRY_DELAY)
 
 
 def is_absence_confirmed(*, listed: bool, stored: bool, failures: int) -> bool:
