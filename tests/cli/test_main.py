@@ -175,6 +175,7 @@ def test_run_does_without_the_slow_libraries(tmp_path: Path) -> None:
         for _ in range(2):
             command = [sys.executable, "-c", LIST_SLOW_PARTS, "run", str(uv), "sync"]
             loaded = subprocess.check_output(command, env=environ, cwd=tmp_path, text=True).split()
+    assert "urllib3" not in loaded
     assert "dpip.client.proxy" in loaded
     assert set(loaded) & set(SLOW_MODULES.split()) == set()
     slow = [word for word in loaded if word.endswith(":annotated-with-text")]

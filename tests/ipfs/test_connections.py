@@ -17,6 +17,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from dpip.base.http.pool import NETWORK_ERRORS, root_cause
 from dpip.ipfs.remote.connections import ConnectionPool, HttpRequest
 
 NAME = "neighbour.example"
@@ -105,6 +106,7 @@ def test_certificate_is_checked_for_the_original_name(
         assert asked(right) == f"{NAME}:{port}"
         right.close()
         wrong = ConnectionPool(f"https://other.example:{port}", dial=here)
-        with pytest.raises(ssl.SSLCertVerificationError):
+        with pytest.raises(NETWORK_ERRORS) as caught:
             asked(wrong)
+        assert isinstance(root_cause(caught.value), ssl.SSLCertVerificationError)
         wrong.close()

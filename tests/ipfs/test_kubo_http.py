@@ -11,7 +11,7 @@ import pytest
 from tests.ports import free_port
 
 from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound, Unavailable
-from dpip.ipfs.kubo.http import RpcClient, RpcError, Unauthorized, multipart
+from dpip.ipfs.kubo.http import MultipartFile, RpcClient, RpcError, Unauthorized
 
 
 @contextmanager
@@ -149,5 +149,13 @@ def test_invalid_url_is_rejected(url: str) -> None:
 
 
 def test_a_multipart_body_streams_its_chunks() -> None:
-    body = b"".join(multipart(lambda: [b"a", b"", b"b"], "limit"))
+    chunks = iter([b"a", b"b"])
+    assert b"a" in iter(MultipartFile(lambda: chunks))
+    assert list(chunks) == [b"b"], "not read before it is sent"
+
+
+def test_a_multipart_body_can_be_sent_again() -> None:
+    multipart = MultipartFile(lambda: [b"a", b"", b"b"])
+    body = b"".join(multipart)
+    assert b"".join(multipart) == body
     assert b"\r\n\r\nab\r\n--" in body

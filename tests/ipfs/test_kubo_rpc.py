@@ -59,9 +59,10 @@ def test_incomplete_car_is_rejected(kubo: scratch.Kubo, rpc: KuboClient) -> None
 
 
 def test_a_block_may_contain_an_earlier_request(rpc: KuboClient) -> None:
-    with patch.object(http, "multipart", wraps=http.multipart) as multipart:
+    kind = http.MultipartFile
+    with patch.object(kind, "__iter__", autospec=True, side_effect=kind.__iter__) as sent:
         rpc.block_put(b"first")
-    block = b"".join(http.multipart(*multipart.call_args.args)) + b"after its last boundary"
+    block = b"".join(sent.call_args.args[0]) + b"after its last boundary"
     assert rpc.block_get(rpc.block_put(block)) == block
 
 

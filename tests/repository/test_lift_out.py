@@ -1,4 +1,4 @@
-"""The ipfs package stands alone: renamed, with only `system` beside it, its tests pass."""
+"""The ipfs package stands alone: renamed, with only three parts of `base`, its tests pass."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ pytestmark = pytest.mark.full
 
 LEAN = ["test_cid.py", "test_dagpb.py", "test_car.py", "test_ipns.py", "gateway/test_trustless.py"]
 NAME = "lifted"
+BASE = r"\bdpip\.base\.(system|backoff|http\.pool)\b"
 
 
 def lift(into: Path) -> None:
@@ -23,13 +24,16 @@ def lift(into: Path) -> None:
     # Other processes write bytecode meanwhile, through temporary files that vanish.
     copy = partial(shutil.copytree, ignore=shutil.ignore_patterns("__pycache__"))
     copy(ROOT / "src/dpip/ipfs", into / NAME)
-    copy(ROOT / "src/dpip/base/system", into / f"{NAME}_system")
+    copy(ROOT / "src/dpip/base/system", into / f"{NAME}_base/system")
+    (into / f"{NAME}_base/http").mkdir()
+    for name in ("backoff.py", "http/pool.py"):
+        shutil.copy(ROOT / "src/dpip/base" / name, into / f"{NAME}_base" / name)
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
     for name in ("ports.py", "programs.py", "systems.py", "waiting.py", "conftest.py"):
         shutil.copy(ROOT / "tests" / name, into / "tests" / name)
     shutil.copy(ROOT / "koinode/tests/loopback_only.py", into)
     for path in into.rglob("*.py"):
-        text = re.sub(r"\bdpip\.base\.system\b", f"{NAME}_system", path.read_text("utf-8"))
+        text = re.sub(BASE, rf"{NAME}_base.\1", path.read_text("utf-8"))
         path.write_text(re.sub(r"\bdpip([./])ipfs\b", NAME, text), "utf-8")
     (into / "pytest.ini").write_text(
         "[pytest]\nmarkers =\n  full: \n  long: \n  outside: \n", "utf-8"

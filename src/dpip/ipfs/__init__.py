@@ -37,7 +37,7 @@ interface is in eleven modules. All others are private, which an import contract
     remote        the client for other gateways
     kubo          the client for Kubo, the IPFS daemon
 
-Of dpip, the library imports only `base.system`.
+Of dpip, the library imports only `base.system`, `base.backoff` and `base.http.pool`.
 """
 
 from importlib import import_module

@@ -124,7 +124,7 @@ def test_unresponsive_address_causes_only_a_short_delay(
         silent.bind(("127.0.0.2", port))
         silent.listen(0)
         waiting.connect(("127.0.0.2", port))
-        connection = HostLookup().connect(("index.example", port), timeout=60)
+        connection = HostLookup().connect("index.example", port, timeout=60)
         with connection:
             assert connection.getpeername() == ("127.0.0.1", port)
             assert connection.gettimeout() == 60

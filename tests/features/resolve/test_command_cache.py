@@ -302,6 +302,7 @@ def test_a_cached_result_needs_few_imports(index: FixtureIndex, tmp_path: Path) 
     heavy = {
         "argparse",
         "sqlite3",
+        "urllib3",
         "pathlib",
         "typing",
         "re",

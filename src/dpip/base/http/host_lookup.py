@@ -29,7 +29,7 @@ class _Answer:
 
 
 class HostLookup:
-    """Addresses of hosts, for `http.client` and aiohttp. Safe to share between threads."""
+    """Addresses of hosts, for urllib3 and aiohttp. Safe to share between threads."""
 
     def __init__(self) -> None:
         self._answers: dict[str, _Answer] = {}
@@ -61,11 +61,8 @@ class HostLookup:
             raise answer.error
         return sorted(answer.addresses, key=self._dead.__contains__)
 
-    def connect(
-        self, place: tuple[str, int], timeout: float, _source: object = None
-    ) -> socket.socket:
+    def connect(self, host: str, port: int, timeout: float) -> socket.socket:
         """Return a socket connected to a host and port, skipping addresses that are dead."""
-        host, port = place
         addresses = self.addresses(host)
         for address in addresses:
             family, number, scope = address

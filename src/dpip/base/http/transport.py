@@ -1,20 +1,18 @@
-"""HTTP client for the command line (`http.client`): redirects, credentials, retries.
+"""HTTP client for the command line: credentials, redirects, proxies, and limits on responses.
 
-Connections are pooled by origin, and belong to one thread while in use. The server may have closed
-a pooled connection. If one fails before the first byte of the response, the request is repeated on
-a new connection. That is safe because all requests are idempotent.
+Connections and retries are urllib3's (`pool.py`). Redirects are followed here, because each host
+has its own credentials, proxy and TLS settings. Bodies are decompressed here too, because urllib3
+accepts a truncated gzip stream, and half of a page would look like a project with fewer releases.
 """
 
 from __future__ import annotations
 
-import http.client
 import io
-import ssl
 import threading
-import time
 import zlib
+from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import msgspec
@@ -25,6 +23,15 @@ from dpip.base.http.credentials import Credentials
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.node_proof import owner_token_in, require_proof
+from dpip.base.http.pool import (
+    NETWORK_ERRORS,
+    Endpoint,
+    Pool,
+    Tunnel,
+    describe,
+    is_permanent,
+    release,
+)
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
     ONLY_CACHED,
@@ -39,11 +46,10 @@ from dpip.base.timeouts import Timeouts
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
 
+    from urllib3 import BaseHTTPResponse
+
 Origin = tuple[str, str, int]
 CHUNK = 256 * 1024
-RETRY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
-"""Status codes of temporary errors."""
-LONGEST_PAUSE = 10.0
 IDLE_PER_ORIGIN = 64
 SMALL_REST = 16384
 """Maximum number of unread bytes that are discarded to reuse a connection."""
@@ -85,9 +91,10 @@ class Transport:
         self._timeout = timeout
         # A cache that lacks something will still lack it in a moment.
         self._attempts = 1 if only_cached else attempts
-        self._pause = Timeouts.from_environment().transport_retry
+        self._first_delay = Timeouts.from_environment().transport_retry
         self._hosts = HostLookup()
-        self._idle: dict[Origin, list[_Connection]] = {}
+        self._pools: dict[tuple[Origin, str, str], Pool] = {}
+        """By origin, proxy, and the owner's token if the requests carry it."""
         self._lock = threading.Lock()
         self._is_closed = False
 
@@ -118,134 +125,89 @@ class Transport:
         raise BadAnswer(f"{without_credentials(request.url)}: more than {MAX_REDIRECTS} redirects")
 
     def close(self) -> None:
-        """Close all idle connections, and those in use when their answer is read."""
+        """Close all idle connections, and those in use when their response is read."""
         with self._lock:
             self._is_closed = True
-            idle = [connection for kept in self._idle.values() for connection in kept]
-            self._idle.clear()
-        for connection in idle:
-            connection.close()
-
-    def keep(self, connection: _Connection) -> None:
-        """Return a connection to the pool after its response was read."""
-        with self._lock:
-            idle = self._idle.setdefault(connection.origin, [])
-            if len(idle) < IDLE_PER_ORIGIN and not self._is_closed:
-                idle.append(connection)
-                return
-        connection.close()
+            for pool in self._pools.values():
+                pool.close()
 
     def _send_authorized(self, request: Request) -> Response:
         known = self._credentials.find(request.url)
-        response = self._send_with_retries(request, known)
+        response = self._send(request, known)
         if response.status != 401:
             return response
-        found = self._credentials.ask_keyring(request.url)
-        if found in {None, known}:
+        from_keyring = self._credentials.ask_keyring(request.url)
+        if from_keyring in {None, known}:
             return response
         response.close()
-        return self._send_with_retries(request, found)
+        return self._send(request, from_keyring)
 
-    def _send_with_retries(self, request: Request, secret: str | None) -> Response:
-        """Send until an answer is final or the attempts are used up.
-
-        `Retry-After` in seconds is honoured up to `LONGEST_PAUSE`.
-        """
-        login = {"Authorization": secret} if secret else {}
-        headers = {**_HEADERS, **self._agent, **request.headers, **login}
-        request = replace(request, url=without_credentials(request.url), headers=headers)
-        for attempt in range(self._attempts - 1):
-            wait = self._pause * 2**attempt
-            try:
-                response = self._send_once(request)
-            except Unreachable as error:
-                if error.permanent:
-                    raise
-            else:
-                if response.status not in RETRY_STATUSES:
-                    return response
-                asked = response.headers.get("retry-after", "")
-                wait = max(wait, float(asked) if asked.isdigit() else 0.0)
-                response.close()
-            time.sleep(min(wait, LONGEST_PAUSE))
-        return self._send_once(request)
-
-    def _send_once(self, request: Request) -> Response:
-        """Send a request on a kept connection, else on a new one."""
-        try:
-            place = origin(request.url)
-            with self._lock:
-                idle = self._idle.get(place)
-                kept = idle.pop() if idle else None
-            if kept is not None:
-                try:
-                    return self._ask(kept, request)
-                except (OSError, http.client.HTTPException):
-                    kept.close()
-            connection = self._connect(place, request.url)
-            try:
-                return self._ask(connection, request)
-            except BaseException:
-                connection.close()
-                raise
-        except (OSError, http.client.HTTPException) as error:
-            # Python 3.11.2 leaves a refused tunnel open as long as the traceback refers to it.
-            raise _unreachable(request.url, error.with_traceback(None)) from None
-
-    def _ask(self, connection: _Connection, request: Request) -> Response:
-        parts = urlsplit(request.url)
-        target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
-        target = connection.prefix + target.replace(" ", "%20")
-        headers = {**request.headers, **connection.proxy_headers}
-        if not connection.is_own_node and (
-            token := owner_token_in(headers.get("Authorization", ""))
-        ):
-            if connection.sock is None:
-                connection.connect()
-            require_proof(connection.sock, token)
-            # A connection that is opened anew would lack the proof.
-            connection.is_own_node, connection.auto_open = True, False
-        connection.request(request.method, target, headers=headers)
-        return Response(request.url, connection.getresponse(), connection, self)
-
-    def _connect(self, place: Origin, url: str) -> _Connection:
-        """Open a connection. With a proxy, https uses CONNECT and http uses absolute URLs."""
-        scheme, host, port = place
-        if scheme not in {"http", "https"} or not host:
+    def _send(self, request: Request, authorization: str | None) -> Response:
+        """Send a request to its host, again after temporary errors, and follow no redirect."""
+        url = without_credentials(request.url)
+        parts = urlsplit(url)
+        if parts.scheme not in {"http", "https"} or not parts.hostname:
             raise Unreachable(f"{url!r} is not an HTTP address", permanent=True)
-        proxy, headers = self._settings.proxy_for(url)
-        through, *near = origin(proxy) if proxy else place
-        if proxy and through == "https":
-            raise Unreachable(f"{proxy}: only http:// proxies are supported", permanent=True)
-        options: dict[str, Any] = {"host": near[0], "port": near[1], "timeout": self._timeout}
-        if scheme == "https":
-            context = self._settings.tls_context(url)
-            connection: _Connection = _TlsConnection(place, self._hosts, context=context, **options)
-            if proxy:
-                connection.set_tunnel(host, port, headers | self._agent)
-            return connection
-        connection = _Connection(place, self._hosts, **options)
+        target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        target = target.replace(" ", "%20")
+        headers = {**_HEADERS, **self._agent, **request.headers}
+        if authorization:
+            headers["Authorization"] = authorization
+        proxy, proxy_headers = self._settings.proxy_for(url)
+        if proxy and parts.scheme == "http":
+            target = f"http://{parts.netloc}{target}"
+            headers |= proxy_headers
+        owner_token = owner_token_in(headers.get("Authorization", ""))
+        pool = self._pool_for(url, proxy, proxy_headers, owner_token)
+        try:
+            return Response(url, pool.send(request.method, target, headers, timeout=self._timeout))
+        except NETWORK_ERRORS as error:
+            raise _unreachable(url, error) from None
+
+    def _pool_for(
+        self, url: str, proxy: str, proxy_headers: dict[str, str], owner_token: str
+    ) -> Pool:
+        """Return the pool for a request.
+
+        Requests with the owner's token have a pool of their own, in which the node has proved
+        itself on every connection.
+        """
+        key = (origin(url), proxy, owner_token)
+        with self._lock:
+            if key not in self._pools:
+                self._pools[key] = Pool(
+                    self._endpoint(url, proxy, proxy_headers, owner_token),
+                    max_idle=IDLE_PER_ORIGIN,
+                    attempts=self._attempts,
+                    first_delay=self._first_delay,
+                )
+                if self._is_closed:
+                    self._pools[key].close()
+            return self._pools[key]
+
+    def _endpoint(
+        self, url: str, proxy: str, proxy_headers: dict[str, str], owner_token: str
+    ) -> Endpoint:
+        """Return how to connect. A proxy opens a tunnel for https, and is the server for http."""
+        scheme, host, port = origin(url)
+        tunnel = None
         if proxy:
-            connection.prefix, connection.proxy_headers = f"http://{urlsplit(url).netloc}", headers
-        return connection
-
-
-class _Connection(http.client.HTTPConnection):
-    """A connection to an origin. `prefix` makes request URLs absolute, for a proxy."""
-
-    prefix = ""
-    is_own_node = False
-
-    def __init__(self, place: Origin, hosts: HostLookup, **options: Any) -> None:
-        super().__init__(**options)
-        self.origin = place
-        self.proxy_headers: dict[str, str] = {}
-        # This is how `http.client` opens its socket.
-        self._create_connection = hosts.connect
-
-
-class _TlsConnection(_Connection, http.client.HTTPSConnection):
-    """A TLS connection, which verifies the host name and not the IP address."""
+            proxy_scheme, proxy_host, proxy_port = origin(proxy)
+            if proxy_scheme == "https":
+                raise Unreachable(f"{proxy}: only http:// proxies are supported", permanent=True)
+            if scheme == "https":
+                tunnel = Tunnel(proxy_host, proxy_port, proxy_headers | self._agent)
+            else:
+                host = proxy_host
+                port = proxy_port
+        return Endpoint(
+            host,
+            port,
+            dial=self._hosts.connect,
+            tls=self._settings.tls_context(url) if scheme == "https" else None,
+            tunnel=tunnel,
+            check=partial(require_proof, token=owner_token) if owner_token else None,
+        )
 
 
 class Response:
@@ -254,21 +216,13 @@ class Response:
     `headers` has lower-case names. `url` is where the answer came from, after redirects.
     """
 
-    __slots__ = ("_answer", "_connection", "_transport", "headers", "status", "url")
+    __slots__ = ("_raw", "headers", "status", "url")
 
-    def __init__(
-        self,
-        url: str,
-        answer: http.client.HTTPResponse,
-        connection: _Connection,
-        transport: Transport,
-    ) -> None:
+    def __init__(self, url: str, raw: BaseHTTPResponse) -> None:
         self.url = url
-        self.status = answer.status
-        self.headers = {name.lower(): value for name, value in answer.headers.items()}
-        self._answer = answer
-        self._connection: _Connection | None = connection
-        self._transport = transport
+        self.status = raw.status
+        self.headers = {name.lower(): value for name, value in raw.headers.items()}
+        self._raw = raw
 
     def __enter__(self) -> Response:
         return self
@@ -278,21 +232,13 @@ class Response:
 
     def close(self) -> None:
         """Return the connection to the pool, or close it if much of the body is unread."""
-        connection, self._connection = self._connection, None
-        if connection is None:
-            return
-        answer = self._answer
-        rest = None if answer.isclosed() or answer.will_close else answer.length
-        if rest is not None and rest <= SMALL_REST:
-            try:
-                answer.read()
-            except (OSError, http.client.HTTPException):
-                answer.will_close = True
-        if answer.isclosed() and not answer.will_close:
-            self._transport.keep(connection)
-        else:
-            answer.close()
-            connection.close()
+        unread = self._raw.length_remaining
+        connection = self._raw.connection
+        is_reusable = connection is not None and not connection.is_closed
+        if is_reusable and unread is not None and unread <= SMALL_REST:
+            with suppress(*NETWORK_ERRORS):
+                self._raw.read(SMALL_REST)
+        release(self._raw)
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the decompressed body as it arrives."""
@@ -330,15 +276,9 @@ class Response:
     def _read(self) -> bytes:
         """Return the next raw bytes, b"" at the end."""
         try:
-            data = self._answer.read(CHUNK)
-        except (OSError, http.client.HTTPException) as error:
-            self._answer.will_close = True
+            return self._raw.read(CHUNK)
+        except NETWORK_ERRORS as error:
             raise _unreachable(self.url, error) from None
-        if not data and self._answer.length:
-            # http.client takes an early end of a sized read for the end of the body.
-            self._answer.will_close = True
-            raise Unreachable(f"{self.url}: the response is truncated")
-        return data
 
 
 def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
@@ -365,6 +305,4 @@ def get(transport: Transport, url: str, headers: Mapping[str, str], limit: int) 
 
 
 def _unreachable(url: str, error: Exception) -> Unreachable:
-    permanent = isinstance(error, ssl.SSLCertVerificationError | http.client.InvalidURL)
-    message = str(error) or type(error).__name__
-    return Unreachable(f"cannot reach {without_credentials(url)}: {message}", permanent=permanent)
+    return Unreachable(f"cannot reach {url}: {describe(error)}", permanent=is_permanent(error))

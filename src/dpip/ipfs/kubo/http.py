@@ -7,17 +7,22 @@ message determines the exception.
 from __future__ import annotations
 
 import base64
-import http.client
 import io
 import json
-import secrets
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
+
+from urllib3.fields import RequestField
+from urllib3.filepost import choose_boundary
+
+from dpip.base.http.pool import NETWORK_ERRORS, describe, root_cause
 
 from ..errors import IpfsError, NotFound, Unavailable
 from ..remote.connections import ConnectionPool, HttpRequest
+
+if TYPE_CHECKING:
+    from urllib3 import BaseHTTPResponse
 
 MAX_ERROR_BODY = 64 * 2**10
 NOT_FOUND_SIGNS = (
@@ -75,12 +80,11 @@ class RpcClient:
         for name, value in options.items():
             text = value if isinstance(value, str) else json.dumps(value)
             params.append((name.replace("_", "-"), text))
-        headers, body = dict(self._headers), None
+        headers = dict(self._headers)
+        body = None
         if upload is not None:
-            # The author of a package chooses its bytes, and must not be able to guess this.
-            boundary = secrets.token_hex(16)
-            headers["Content-Type"] = f"multipart/form-data; boundary={boundary}"
-            body = partial(multipart, upload, boundary)
+            body = MultipartFile(upload)
+            headers["Content-Type"] = body.content_type
         request = HttpRequest("POST", f"/api/v0/{command}?{urlencode(params)}", headers, body)
         try:
             with self._connections.exchange(request, timeout=timeout) as response:
@@ -89,11 +93,10 @@ class RpcClient:
                 if message := response.headers.get("X-Stream-Error"):
                     raise _to_exception(message, 500)
                 return response.read()
-        except TimeoutError:
-            raise Unavailable(f"timeout waiting for Kubo ({command})") from None
-        except (OSError, http.client.HTTPException) as error:
-            why = str(error) or type(error).__name__
-            raise Unavailable(f"cannot reach Kubo ({command}): {why}") from None
+        except NETWORK_ERRORS as error:
+            if isinstance(root_cause(error), TimeoutError):
+                raise Unavailable(f"timeout waiting for Kubo ({command})") from None
+            raise Unavailable(f"cannot reach Kubo ({command}): {describe(error)}") from None
 
     def lines(self, command: str, *args: object, **options: Any) -> Iterator[dict[str, Any]]:
         """Like `read`, but yield the JSON objects of the output, one per line."""
@@ -106,15 +109,24 @@ class RpcClient:
         return lines[-1] if lines else {}
 
 
-def multipart(upload: Upload, boundary: str) -> Iterator[bytes]:
-    """Yield a multipart body with one file."""
-    yield (
-        f"--{boundary}\r\n"
-        'Content-Disposition: form-data; name="file"; filename="file"\r\n'
-        "Content-Type: application/octet-stream\r\n\r\n"
-    ).encode()
-    yield from (chunk for chunk in upload() if chunk)
-    yield f"\r\n--{boundary}--\r\n".encode()
+class MultipartFile:
+    """A multipart body with one file, which is streamed: an upload may have gigabytes.
+
+    `urllib3.encode_multipart_formdata` would hold all of it in memory.
+    """
+
+    def __init__(self, upload: Upload) -> None:
+        self._upload = upload
+        # The author of a package chooses its bytes, and must not be able to guess the boundary.
+        self._boundary = choose_boundary()
+        self.content_type = f"multipart/form-data; boundary={self._boundary}"
+
+    def __iter__(self) -> Iterator[bytes]:
+        field = RequestField("file", b"", filename="file")
+        field.make_multipart(content_type="application/octet-stream")
+        yield f"--{self._boundary}\r\n{field.render_headers()}".encode()
+        yield from self._upload()
+        yield f"\r\n--{self._boundary}--\r\n".encode()
 
 
 def _authorization(secret: str | None) -> dict[str, str]:
@@ -137,12 +149,12 @@ def _decode(line: bytes) -> dict[str, Any]:
     return value
 
 
-def _refusal(response: http.client.HTTPResponse) -> IpfsError:
+def _refusal(response: BaseHTTPResponse) -> IpfsError:
     body = response.read(MAX_ERROR_BODY)
     try:
         message = str(json.loads(body)["Message"])
     except (ValueError, KeyError, TypeError):
-        message = body.decode("utf-8", "replace").strip() or response.reason
+        message = body.decode("utf-8", "replace").strip() or response.reason or ""
     return _to_exception(message, response.status)
 
 

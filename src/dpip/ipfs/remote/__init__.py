@@ -4,8 +4,10 @@ A `GatewayClient` is one gateway, and sends each `HttpRequest` through `DirectHt
 own transport. `GatewayBlockstore` is a read-only block store over several such `Remote`s.
 """
 
+from dpip.base.http.pool import Dial
+
 from .addresses import gateway_url, parse_address, server_url
-from .connections import Dial, HttpRequest
+from .connections import HttpRequest
 from .gateways import Answer, DirectHttp, GatewayBlockstore, GatewayClient, Remote, in_thread
 
 __all__ = [

@@ -8,13 +8,14 @@ also the next one if there is no answer within `hedge_after` seconds or an answe
 from __future__ import annotations
 
 import contextlib
-import http.client
 import threading
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 from urllib.parse import quote
+
+from dpip.base.http.pool import NETWORK_ERRORS, Dial, describe, root_cause
 
 from ..blockstore import Blockstore
 from ..cid import CID, inline, verify
@@ -30,8 +31,6 @@ from .connections import ConnectionPool, HttpRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-
-    from .connections import Dial
 
 MAX_BLOCK = 4 * 2**20
 MAX_RECORD = 10 * 2**10
@@ -80,14 +79,14 @@ class DirectHttp:
             with self._connections.exchange(request) as response:
                 body = response.read(limit)
                 # If the connection closes early, `read` with a limit returns less and raises no
-                # error. `length` is what is still missing of the Content-Length.
-                if len(body) < limit and response.length:
+                # error. `length_remaining` is what is still missing of the Content-Length.
+                if len(body) < limit and response.length_remaining:
                     raise Unavailable(f"{self.url}: the response is truncated")
                 headers = {name.lower(): value for name, value in response.headers.items()}
                 return Answer(response.status, headers, body)
-        except (OSError, http.client.HTTPException, ValueError) as error:
-            why = "timed out" if isinstance(error, TimeoutError) else str(error)
-            raise Unavailable(f"{self.url}: {why or type(error).__name__}") from None
+        except (*NETWORK_ERRORS, ValueError) as error:
+            why = "timed out" if isinstance(root_cause(error), TimeoutError) else describe(error)
+            raise Unavailable(f"{self.url}: {why}") from None
 
     def close(self) -> None:
         """Close idle connections."""

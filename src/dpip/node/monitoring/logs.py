@@ -103,6 +103,8 @@ def logging_to(path: Path, level: str) -> Iterator[None]:
     logging.raiseExceptions = False
     handler.setLevel(level.upper())
     root.setLevel(min(handler.level, logging.WARNING))
+    # urllib3 warns with a traceback about a peer's malformed headers, which is no fault of ours.
+    logging.getLogger("urllib3").setLevel(logging.ERROR)
     try:
         yield
     finally:
