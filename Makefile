@@ -185,13 +185,14 @@ fuzz: $(STAMP) ## Run the fuzzers and the long property tests
 # addresses, so that any mirror will do. What is locked now is not kept: a release that has to be
 # held back gets a bound in pyproject.toml or in locks/peers/*.in.
 INTO := locks
+OVERRIDES :=
 RESOLVE := $(BIN)/dpip resolve --quiet --upgrade --universal --only-binary :all: \
 	--generate-hashes --no-annotate
 INTEL_MAC := sys_platform == 'darwin' and platform_machine == 'x86_64'
 lock: $(STAMP) ## Upgrade the files in locks/
 	mkdir -p $(INTO)/peers
 	$(RESOLVE) --python-version 3.11 --required-environment "$(INTEL_MAC)" \
-		'.[object-store]' --group dev \
+		'.[object-store]' --group dev $(OVERRIDES) \
 		--no-emit-package dpip --output $(INTO)/dev.txt
 	for input in locks/peers/*.in; do \
 		peer=$$(basename $$input .in); \
@@ -205,8 +206,8 @@ lock: $(STAMP) ## Upgrade the files in locks/
 
 # Say what `make lock` would change, and test with that, in an environment of its own.
 newest: ## Show what make lock would change
-	$(MAKE) lock INTO=.newest/locks
-	@echo "What 'make lock' would change:"
+	$(MAKE) lock INTO=.newest/locks OVERRIDES="--override locks/unbounded.in"
+	@echo "What 'make lock' would change, without the upper bounds of those in locks/unbounded.in:"
 	@diff -rU0 locks .newest/locks | sed -n 's/^\([-+][a-z0-9].*\) \\$$/\1/p'
 
 test-newest: newest ## Run make test with the newest releases of all dependencies

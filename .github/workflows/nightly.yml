@@ -11,7 +11,12 @@ defaults:
   run:
     shell: bash
 jobs:
-  full:
+  tests:
+    strategy:
+      fail-fast: false
+      matrix:
+        # `newest` takes the newest releases, also beyond the upper bounds in pyproject.toml.
+        level: [full, newest]
     runs-on: ubuntu-latest
     timeout-minutes: 120
     # The scripts in .ci/peers install Debian's packages, and tests make namespaces and mounts.
@@ -30,4 +35,4 @@ jobs:
       - name: Run all tests, each night in another order
         run: |
           git config --global --add safe.directory "$PWD"
-          PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" SEED="$GITHUB_RUN_NUMBER" .ci/run full
+          PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" SEED="$GITHUB_RUN_NUMBER" .ci/run ${{ matrix.level }}

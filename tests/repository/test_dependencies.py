@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import ast
 import json
+import pkgutil
 import re
+import sys
 import tomllib
+from collections.abc import Iterator
 from functools import cache, partial
 from pathlib import Path
 
@@ -19,6 +22,7 @@ from tests.programs import ROOT
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
 KOINODE = tomllib.loads((ROOT / "koinode" / "pyproject.toml").read_text("utf-8"))["project"]
 LOCKS = ROOT / "locks"
+PRIVATE = re.compile(r"(?:\.|def )(_[A-Za-z]\w*)")
 PIN = re.compile(
     r"([a-z0-9][a-z0-9-]*)==([^ ]+)( ; [^\\]+)?(?: \\\n    --hash=sha256:[0-9a-f]{64})+\n"
 )
@@ -101,3 +105,62 @@ def test_every_dependency_is_imported(source: str) -> None:
     modules = {"dnspython": "dns"}
     declared = {modules.get(name, name) for name in declared}
     assert not {name for name in declared if name.replace("-", "_") not in imported}
+
+
+def private_names_used() -> Iterator[tuple[str, str]]:
+    """Yield (package, file) for imports of private names, and for those that a subclass uses.
+
+    ruff finds the private attributes of other objects than `self` (SLF001).
+    """
+    # The workers of an install import dpip's own `wheel_install` under that bare name.
+    not_dependencies = {*sys.stdlib_module_names, "dpip", "koinode", "wheel_install"}
+    for path in (*(ROOT / "src").rglob("*.py"), *(ROOT / "koinode/src").rglob("*.py")):
+        nodes = list(ast.walk(ast.parse(path.read_text("utf-8"))))
+        imported = {
+            alias: name
+            for node in nodes
+            for alias, name in names_imported_by(node).items()
+            if name.partition(".")[0] not in not_dependencies
+        }
+        used = [name for name in imported.values() if PRIVATE.search(name)]
+        for subclass in (node for node in nodes if isinstance(node, ast.ClassDef)):
+            for base in subclass.bases:
+                alias, dot, rest = ast.unparse(base).partition("[")[0].partition(".")
+                if alias in imported and uses_private_name(subclass, imported[alias] + dot + rest):
+                    used.append(imported[alias])
+        yield from ((name.partition(".")[0], path.relative_to(ROOT).as_posix()) for name in used)
+
+
+def names_imported_by(node: ast.AST) -> dict[str, str]:
+    if isinstance(node, ast.Import):
+        return {alias.asname or alias.name: alias.name for alias in node.names}
+    if isinstance(node, ast.ImportFrom) and not node.level:
+        return {alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names}
+    return {}
+
+
+def uses_private_name(subclass: ast.ClassDef, base: str) -> bool:
+    names = PRIVATE.findall(ast.unparse(subclass))
+    return any(hasattr(pkgutil.resolve_name(base), name) for name in names)
+
+
+def bounded() -> set[str]:
+    """Return the dependencies that have an upper bound on all platforms."""
+    return {
+        requirement.name
+        for requirement in map(Requirement, dependencies())
+        if not requirement.marker and any(each.operator == "<" for each in requirement.specifier)
+    }
+
+
+@pytest.mark.full
+def test_a_dependency_has_an_upper_bound_if_its_private_names_are_used() -> None:
+    # Users must be able to upgrade pip. If this script fails, pip does the install.
+    with_fallback = {("pip", "src/dpip/features/install/probe.py")}
+    used = set(private_names_used()) - with_fallback
+    assert {package for package, _ in used} == bounded(), used
+
+
+def test_make_newest_ignores_the_upper_bounds() -> None:
+    lines = (LOCKS / "unbounded.in").read_text("utf-8").splitlines()
+    assert {line for line in lines if not line.startswith("#")} == bounded()

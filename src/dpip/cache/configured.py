@@ -26,7 +26,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedLogin
-from dpip.base.http.pip_config import configuration, public_index
+from dpip.base.http.pip_config import configuration, public_index_url
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
@@ -328,7 +328,7 @@ class ConfiguredIndex:
     def _is_public_index(self) -> bool:
         """The public index ignores logins, such as the `default` entry of a netrc file."""
         try:
-            return self.root == index_root(public_index().url)
+            return self.root == index_root(public_index_url())
         except DpipError:
             return False
 

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
-from dpip.base.http.pip_config import public_index, settings_on
+from dpip.base.http.pip_config import public_index_url, settings_on
 from dpip.base.http.urls import index_root, origin
 from dpip.base.system.locks import try_lock
 from dpip.base.system.processes import is_in_foreground
@@ -250,7 +250,7 @@ def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> d
     hosts = values.get("trusted-host", "").split()
     values["trusted-host"] = " ".join(host for host in hosts if host != origin(node_url)[1])
     # The public index is the default. If it were named, the tools would write it into their files.
-    values["index-url"] = "" if index_root(upstream) == index_root(public_index().url) else upstream
+    values["index-url"] = "" if index_root(upstream) == index_root(public_index_url()) else upstream
     variables = {
         f"PIP_{key.upper().replace('-', '_')}": text for key, text in values.items() if text
     }

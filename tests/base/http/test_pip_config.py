@@ -3,6 +3,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import venv
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from dpip.base.http.pip_config import (
     pip_indexes,
     pip_settings,
 )
+from dpip.base.system.places import environment_program
 
 pytestmark = pytest.mark.process
 
@@ -157,6 +159,28 @@ def test_an_unknown_default_index_is_an_error(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(pip_config, "_PUBLIC", "import pip_has_no_such_module")
     with pytest.raises(PipMissing):
         pip_config.public_index(PYTHON)
+
+
+@pytest.mark.process
+def test_the_default_index_is_known_without_pips_private_module(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expected = pip_config.public_index(PYTHON).url
+    monkeypatch.setattr(pip_config, "_PUBLIC", pip_config._PUBLIC.replace("models", "moved"))
+    unconfigured = with_config(tmp_path, "")
+    (tmp_path / "other.conf").write_text("[global]\nindex-url = https://a.invalid/\n")
+    monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "other.conf"))
+    monkeypatch.setenv("PIP_INDEX_URL", "https://b.invalid/")
+    assert pip_indexes(OWN, unconfigured).index_url == expected
+    with pytest.raises(PipMissing, match="where PyPI has its files"):
+        pip_config.public_index(PYTHON)
+
+
+@pytest.mark.process
+def test_our_own_pip_is_asked_if_the_users_lacks_the_private_module(tmp_path: Path) -> None:
+    venv.create(tmp_path, symlinks=os.name != "nt")
+    python = environment_program(str(tmp_path))
+    assert pip_config.public_index(python) == pip_config.public_index(PYTHON)
 
 
 def test_the_active_environment_is_used(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 """The configuration of the user's pip.
 
 pip has no stable Python API, so its command line is asked which files it reads; only its default
-index is read from a module. dpip itself contains no index URL.
+index is read from a module, with a fallback. dpip itself contains no index URL.
 
 Three things make this more than reading those files:
 
@@ -22,6 +22,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from hashlib import blake2b
 from importlib.machinery import PathFinder
 from itertools import chain
@@ -37,9 +38,17 @@ from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program, pip_configuration
 from dpip.base.system.programs import find_program
 
-_PUBLIC = (
-    "from pip._internal.models.index import PyPI; print(PyPI.simple_url, PyPI.file_storage_domain)"
-)
+_PUBLIC = """
+try:
+    from pip._internal.models.index import PyPI
+    print(PyPI.simple_url, PyPI.file_storage_domain)
+except (ImportError, AttributeError):
+    pass
+"""
+"""Prints nothing if pip has changed this private module, so that this result is cached too.
+
+See https://github.com/pypa/pip/blob/main/src/pip/_internal/models/index.py
+"""
 _SECTIONS = (":env:", "install", "download", "global")
 """By priority. As in `pip config list`, the variables are under ":env:"."""
 _KINDS = ("global", "user", "site", "env")
@@ -203,12 +212,39 @@ class PublicIndex(NamedTuple):
 
 
 def public_index(python: Path | None = None) -> PublicIndex:
-    """Return the index that pip uses without any configuration."""
+    """Return the index that pip uses without any configuration.
+
+    Only a private module of pip names the host of the files. If the pip of `python` lacks it,
+    dpip's own pip is asked. Raises PipMissing if both do; `public_index_url` works even then.
+    """
     arguments = ("-c", _PUBLIC)
+    for candidate in (python or environment_python(), Path(sys.executable)):
+        ask = partial(_run, [candidate, *arguments], os.environ)
+        # No variable changes this answer, so commands with other variables share it.
+        if output := cached_output(candidate, arguments, {}, ask):
+            return PublicIndex(*output.split())
+    raise PipMissing(
+        "this version of pip does not tell dpip where PyPI has its files",
+        hint="upgrade dpip, or install an earlier pip in dpip's environment",
+    )
+
+
+def public_index_url(python: Path | None = None) -> str:
+    """Return the URL of `public_index`, if necessary from pip's help. Raises PipMissing."""
     python = python or environment_python()
-    # No variable changes this answer, so commands with other variables share it.
-    found = cached_output(python, arguments, {}, lambda: _run([python, *arguments], os.environ))
-    return PublicIndex(*found.split())
+    with contextlib.suppress(PipMissing):
+        return public_index(python).url
+
+    def ask() -> str:
+        # The help shows a configured index as the default, so all configuration is turned off.
+        environ = {name: value for name, value in os.environ.items() if not name.startswith("PIP_")}
+        environ["PIP_CONFIG_FILE"] = os.devnull
+        text = run_pip(python, "install", "--help", environ=environ)
+        if default := re.search(r"--index-url.*\(default:? (https://[^\s)]+)\)", text):
+            return default[1]
+        raise PipMissing("pip does not name its default index", hint="upgrade dpip")
+
+    return cached_output(python, ["default index"], {}, ask)
 
 
 class PipIndexes(NamedTuple):
@@ -220,7 +256,7 @@ class PipIndexes(NamedTuple):
 
 def pip_indexes(own_url: str, environ: Mapping[str, str] = os.environ) -> PipIndexes:
     """Return `pip_index`, else the public index, and how pip connects."""
-    url = pip_index(own_url, environ) or public_index(environment_python(environ)).url
+    url = pip_index(own_url, environ) or public_index_url(environment_python(environ))
     return PipIndexes(url, connection_settings(environ))
 
 

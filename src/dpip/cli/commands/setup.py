@@ -24,7 +24,7 @@ from dpip.base.config_lines import is_changed, restore
 from dpip.base.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.base.http.addresses import is_reader_address
 from dpip.base.http.credentials import Credentials
-from dpip.base.http.pip_config import pip_index, public_index
+from dpip.base.http.pip_config import pip_index, public_index_url
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import without_credentials
 from dpip.base.invitation import Invitation
@@ -253,7 +253,7 @@ def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
         "index_url": found.get("index_url")
         or config.index_url
         or pip_index(config.url, os.environ, undo_setup=True)
-        or public_index().url,
+        or public_index_url(),
     }
 
 

@@ -6,7 +6,12 @@ import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from dpip.base.http.pip_config import PipMissing, pip_index, public_index, settings_on
+from dpip.base.http.pip_config import (
+    PipMissing,
+    pip_index,
+    public_index_url,
+    settings_on,
+)
 from dpip.base.http.urls import index_root
 from dpip.base.system.programs import find_program
 from dpip.client.project_indexes import pdm_sources, read_toml, rows, table, uv_documents
@@ -115,7 +120,7 @@ def default_index(tool: str, folder: Path, environ: Mapping[str, str]) -> str:
         named += [environ.get("PIPENV_PYPI_MIRROR")]
         named += [row.get("url") for row in rows(read_toml(folder / PIPFILE), "source")][:1]
     with suppress(PipMissing):
-        named.append(public_index().url)
+        named.append(public_index_url())
     return next(filter(None, (index_root(str(url)) for url in named if url)), "")
 
 

@@ -23,6 +23,7 @@ from dpip.base.http.pip_config import (
     connection_settings,
     pip_index,
     public_index,
+    public_index_url,
     user_environment,
 )
 from dpip.base.http.urls import index_root, location_of, origin
@@ -550,7 +551,7 @@ def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
         or control.needs_port(settings.home)
     ):
         with suppress(PipMissing):
-            urls.append(public_index().url)
+            urls.append(public_index_url())
     return {index_root(url) for url in urls if url}
 
 

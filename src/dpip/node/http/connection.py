@@ -97,7 +97,8 @@ class Connection(web.RequestHandler):
         self._parse(data)
         if self._messages and not isinstance(self._messages[-1][0], RawRequestMessage):
             # aiohttp queues an error behind the request whose chunk it is about, which would wait
-            # for the rest of its body for ever.
+            # for the rest of its body for ever. Nothing public shows that error, so these two
+            # private attributes are read, and aiohttp has an upper bound in pyproject.toml.
             current = [self._current_request.content] if self._current_request else []
             for body in (*current, *(body for _, body in self._messages)):
                 if not body.is_eof():
