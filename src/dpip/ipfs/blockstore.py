@@ -21,7 +21,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A CID and its data. Whoever creates a Block must have hashed or verified the data."""
+    """A CID and its data. Whoever creates a Block must have hashed or verified the data.
+
+    Args:
+        cid: Its multihash is the hash of `data`.
+        data: The encoded block, uncompressed.
+    """
 
     cid: CID
     data: bytes
@@ -68,7 +73,11 @@ class WritableBlockstore(Blockstore, Protocol):
 
 
 class MemoryBlockstore:
-    """Block store in a dictionary, for tests and temporary data."""
+    """Block store in a dictionary, for tests and temporary data.
+
+    Args:
+        blocks: The initial content, as for `put`.
+    """
 
     def __init__(self, blocks: Iterable[Block] = ()) -> None:
         self._blocks: dict[bytes, bytes] = {}

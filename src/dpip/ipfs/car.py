@@ -45,19 +45,32 @@ class Readable(Protocol):
 
 
 def header(roots: Sequence[CID]) -> bytes:
-    """Return the encoded header, preceded by its length."""
+    """Return the encoded header, preceded by its length.
+
+    Args:
+        roots: The CIDs at which readers begin, usually one.
+    """
     body = dagcbor.encode({"version": 1, "roots": list(roots)})
     return varint.encode(len(body)) + body
 
 
 def section(block: Block) -> bytes:
-    """Return an encoded block, preceded by its length and CID."""
+    """Return an encoded block, preceded by its length and CID.
+
+    Args:
+        block: Written as it is, without a check of its hash.
+    """
     raw = block.cid.raw
     return b"".join((varint.encode(len(raw) + len(block.data)), raw, block.data))
 
 
 def write(roots: Sequence[CID], blocks: Iterable[Block]) -> Iterator[bytes]:
-    """Yield the pieces of a CAR file."""
+    """Yield the pieces of a CAR file.
+
+    Args:
+        roots: The CIDs at which readers begin, usually one.
+        blocks: Taken one at a time and written in this order, including any duplicates.
+    """
     yield header(roots)
     for block in blocks:
         yield section(block)
@@ -65,7 +78,11 @@ def write(roots: Sequence[CID], blocks: Iterable[Block]) -> Iterator[bytes]:
 
 @dataclass(frozen=True, slots=True)
 class Reader:
-    """An open CAR file. Its blocks can be iterated once."""
+    """An open CAR file. Its blocks can be iterated once.
+
+    Args:
+        roots: The CIDs in the header. The file need not contain their blocks.
+    """
 
     roots: tuple[CID, ...]
     _source: Readable
@@ -85,7 +102,12 @@ class Reader:
 
 
 def read(source: Readable) -> Reader:
-    """Read the header and return the open CAR file. Raises InvalidCar or LimitExceeded."""
+    """Read the header and return the open CAR file. Raises InvalidCar or LimitExceeded.
+
+    Args:
+        source: A binary stream at the start of a CAR file of version 1. It must stay open while the
+            blocks are iterated.
+    """
     length = _length(source, MAX_HEADER)
     if not length:
         raise InvalidCar("CAR file has no header")
@@ -106,6 +128,10 @@ class FileBlockstore(Blockstore):
 
     Only their positions are in memory; `get` reads and verifies a block. `damage` says why the file
     could not be read to its end, or is None. Raises the errors of `read`.
+
+    Args:
+        file: A seekable CAR file, at its start. It must stay open while the store is used.
+        inner: Asked for the blocks that the file lacks.
     """
 
     def __init__(self, file: BinaryIO, inner: Blockstore) -> None:
@@ -189,7 +215,12 @@ NESTED = 64
 
 @dataclass(frozen=True, slots=True)
 class ByteRange:
-    """First and last byte, both included. Negative numbers count from the end; None is the end."""
+    """A part of a file. Negative offsets count from its end.
+
+    Args:
+        first: The offset of the first byte.
+        last: The offset of the last byte, which is included. None is the end of the file.
+    """
 
     first: int = 0
     last: int | None = None
@@ -232,6 +263,14 @@ def select(
 
     Identity CIDs are skipped, because they contain their block. Raises NotFound if a block is
     missing.
+
+    Args:
+        store: Has the blocks of the path and of the selection.
+        path: The result of `unixfs.resolve`.
+        scope: "block" for only the block at the end of the path, "entity" for one file or the
+            listing of one directory, "all" for everything below it.
+        byte_range: Of a file, select only the blocks that this range needs.
+        duplicates: Yield a block each time that it is linked to, instead of once.
     """
     sent: set[bytes] = set()
     opened: set[CID] = set()

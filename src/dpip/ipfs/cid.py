@@ -44,6 +44,10 @@ class CID:
 
     >>> CID.parse("QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn").to_v1().codec_name
     'dag-pb'
+
+    Args:
+        raw: The binary CID, which is not validated. For untrusted input, use `parse` or
+            `from_bytes`.
     """
 
     raw: bytes
@@ -183,5 +187,9 @@ def verify(cid: CID, data: bytes) -> bytes:
 
 
 def inline(cid: CID) -> bytes | None:
-    """Return the block inside an identity CID, or None for other CIDs."""
+    """Return the block inside an identity CID, or None for other CIDs.
+
+    Args:
+        cid: Of any codec. Only its hash function matters.
+    """
     return cid.digest if cid.multihash[0] == IDENTITY else None

@@ -24,7 +24,12 @@ T = TypeVar("T")
 
 
 class ObservedBlockstore(Blockstore):
-    """Gives each block that is read to `sink`, too."""
+    """Gives each block that is read to `sink`, too.
+
+    Args:
+        inner: Answers all reads.
+        sink: Called with each `Block`, in the thread that reads it.
+    """
 
     def __init__(self, inner: Blockstore, sink: Sink) -> None:
         self._inner = inner
@@ -45,6 +50,10 @@ class CachedBlockstore(Blockstore):
     """Keeps recently read blocks in memory, up to `capacity` bytes.
 
     Threads that ask for the same block at the same time share one request.
+
+    Args:
+        inner: The slow store that is read on a miss, such as a gateway.
+        capacity: Bytes of block data. The least recently used blocks make room.
     """
 
     def __init__(self, inner: Blockstore, capacity: int) -> None:
@@ -81,6 +90,9 @@ class FailoverBlockstore(Blockstore):
 
     If a store fails or returns wrong data, the next one is asked. If none has the block, the error
     of a failed store is raised rather than NotFound.
+
+    Args:
+        stores: In the order in which they are asked. Only the first one is trusted.
     """
 
     def __init__(self, stores: Sequence[Blockstore]) -> None:
@@ -115,10 +127,14 @@ BUFFER_SIZE = 8 * 2**20
 
 
 class BufferedBlockstore(WritableBlockstore):
-    """Collects written blocks in memory until `flush`, or until they take `capacity` bytes.
+    """Collects written blocks in memory until `flush`, or until the buffer is full.
 
     Reads include the buffered blocks. They are lost if the process dies before `flush`. Not
     thread-safe.
+
+    Args:
+        inner: Gets the buffered blocks, and is read for all others.
+        capacity: Bytes of block data at which the buffer is flushed.
     """
 
     def __init__(self, inner: WritableBlockstore, capacity: int = BUFFER_SIZE) -> None:

@@ -35,11 +35,16 @@ __all__ = [
 
 
 def open_bucket(root: Path, url: str, timeout: float) -> SharedArchiveStore:
-    """Return the store at a URL such as s3://bucket/prefix; `root` is its local folder.
+    """Return a store of archives in an object store. Does not use the network.
 
-    `timeout` is the longest silence of the bucket while it is read, in seconds. Does not use the
-    network. Raises InvalidArgument for an invalid URL, and ImportError if the package obstore is
-    not installed.
+    Args:
+        root: The local folder of the store.
+        url: The bucket and a prefix, such as "s3://bucket/prefix".
+        timeout: Seconds for which the bucket may send nothing while it is read.
+
+    Raises:
+        InvalidArgument: The URL is invalid.
+        ImportError: The package obstore is not installed.
     """
     from .bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
 

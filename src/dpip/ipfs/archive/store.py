@@ -36,7 +36,14 @@ _path = lru_cache(256)(Path)
 
 @dataclass(frozen=True, slots=True)
 class StoredArchive:
-    """An archive in a store. `modified` is seconds since the epoch."""
+    """An archive in a store.
+
+    Args:
+        sha256: The hash of the file, as 64 lower-case hexadecimal digits.
+        filename: Without a folder, such as "flask-3.0.0.tar.gz".
+        size: In bytes.
+        modified: In seconds since the epoch.
+    """
 
     sha256: str
     filename: str
@@ -159,6 +166,9 @@ class LocalArchives:
     """Archives in a folder, as `whole/ab/<sha256>/<filename>`; partial files in `arriving/`.
 
     The folders are made when they are first needed.
+
+    Args:
+        root: The parent of `whole/` and `arriving/`. It need not exist.
     """
 
     def __init__(self, root: Path) -> None:
@@ -239,7 +249,11 @@ def local_archive(path: Path, sha256: str, about: os.stat_result | None = None) 
 
 
 def is_sha256(text: str) -> bool:
-    """Return whether the text is a SHA-256 in lower-case hexadecimal."""
+    """Return whether the text is a SHA-256 in lower-case hexadecimal.
+
+    Args:
+        text: Any string. It must be exactly the 64 digits, without a prefix such as "sha256:".
+    """
     return bool(_SHA256.fullmatch(text))
 
 

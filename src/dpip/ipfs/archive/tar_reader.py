@@ -26,7 +26,13 @@ class TarContent(NamedTuple):
 def read_tar(file: BinaryIO, max_unpacked: int) -> Iterator[TarContent]:
     """Yield the regular files. A name that occurs twice is yielded twice.
 
-    Raises InvalidArchive, also if the archive has more than `max_unpacked` bytes when decompressed.
+    Args:
+        file: The archive, which is read once from its current position. So read each member before
+            you take the next.
+        max_unpacked: The most bytes that the archive may have when it is decompressed.
+
+    Raises:
+        InvalidArchive: It is damaged, or exceeds a limit.
     """
     plain, left = DecompressedStream(file.read, Budget(max_unpacked)), 0
 

@@ -86,7 +86,12 @@ class CentralEntry(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ArchiveTail:
-    """The last bytes of an archive, which are read first."""
+    """The last bytes of an archive, which are read first.
+
+    Args:
+        start: The offset of `data` in the archive, in bytes.
+        data: All bytes from there to the end.
+    """
 
     start: int
     data: bytes
@@ -104,7 +109,13 @@ class ArchiveTail:
 
 @dataclass(frozen=True, slots=True)
 class CentralDirectory:
-    """The members in file order, and the position of the central directory."""
+    """The members in file order, and the position of the central directory.
+
+    Args:
+        entries: Sorted by their offsets in the archive.
+        start: The offset of the central directory, in bytes.
+        tail: What has been read already, and need not be requested again.
+    """
 
     entries: tuple[CentralEntry, ...]
     start: int
@@ -127,14 +138,24 @@ class ZipMember(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Zip:
-    """Members in file order, and the end record."""
+    """Members in file order, and the end record.
+
+    Args:
+        members: Where the headers and the compressed data of each member are.
+        end: The "end of central directory" record, with the archive's comment.
+    """
 
     members: tuple[ZipMember, ...]
     end: bytes
 
 
 def run(steps: Steps[T], read: Callable[[int, int], bytes]) -> T:
-    """Execute a parsing function. `read` returns the data for an offset and a count."""
+    """Run a parser, and return its result.
+
+    Args:
+        steps: A generator such as `read_directory(size)`, which yields the ranges that it needs.
+        read: Returns the bytes of the archive for an offset and a count.
+    """
     try:
         wanted = next(steps)
         while True:
@@ -158,6 +179,9 @@ def read(data: Sliceable) -> Zip:
     Checks only the layout, because the archive is rebuilt byte for byte and ambiguity is harmless.
     Raises InvalidArchive for zip64 files, and if members are not in the order of the central
     directory.
+
+    Args:
+        data: The whole archive, for example as bytes or a memory map.
     """
 
     def piece(at: int, count: int) -> bytes:
@@ -351,6 +375,11 @@ def read_members(
     """Read the local headers from offset `since` on. They must agree with the central directory.
 
     Over HTTP each header would cost a request, so such callers check only those in the tail.
+
+    Args:
+        directory: The result of `read_directory`.
+        since: An offset in bytes. Members that begin before it are left out.
+        strict: Also compare names, flags, checksums and sizes, and not only positions.
     """
     members = []
     for entry in directory.entries:
@@ -370,7 +399,13 @@ def read_members(
 def read_content(directory: CentralDirectory, entry: CentralEntry, limit: int) -> Steps[bytes]:
     """Return the verified content of a member.
 
-    Raises InvalidArchive if it exceeds `limit` bytes.
+    Args:
+        directory: The result of `read_directory`.
+        entry: One of `directory.entries`.
+        limit: The most bytes that the member may have, compressed or not.
+
+    Raises:
+        InvalidArchive: It is too large, damaged, or neither stored nor deflated.
     """
     if max(entry.packed, entry.size) > limit:
         raise InvalidArchive(f"zip member {entry.name!r} is larger than {limit:,} bytes")
@@ -438,14 +473,25 @@ def _member(entry: CentralEntry, head: bytes, *, strict: bool) -> ZipMember:
 
 
 def descriptor(size: int, crc: int, packed: int, content: int) -> bytes:
-    """Return a data descriptor of this size."""
+    """Return the data descriptor that follows a member's compressed data.
+
+    Args:
+        size: Its length in bytes: 0 for none, 12, or 16 with a signature; 20 or 24 for zip64.
+        crc: The CRC-32 of the uncompressed content.
+        packed: The compressed size in bytes.
+        content: The uncompressed size in bytes.
+    """
     form = "<4sIQQ" if size in _WIDE_DESCRIPTORS else "<4sIII"
     fields = struct.pack(form, DESCRIPTOR_MAGIC, crc, packed, content)
     return fields[len(fields) - size :]  # the shorter forms lack the signature
 
 
 def decode_name(raw: bytes) -> str:
-    """Decode a member's name. Bytes that are not UTF-8 become lone surrogates."""
+    """Decode a member's name. Bytes that are not UTF-8 become lone surrogates.
+
+    Args:
+        raw: The name field of a header. It is read as UTF-8 whatever the header's flags say.
+    """
     return raw.decode("utf-8", "surrogateescape")
 
 
@@ -461,7 +507,12 @@ def decode_name(raw: bytes) -> str:
 
 
 def take_head(data: memoryview, member: ZipMember) -> tuple[bytes, bytes | None]:
-    """Return the headers as a template and their time, or else `whole_head` and None."""
+    """Return the headers as a template and their time, or else `whole_head` and None.
+
+    Args:
+        data: The whole archive.
+        member: One of `read(data).members`.
+    """
     local, central = bytearray(data[member.local]), bytearray(data[member.central])
     time = bytes(local[10:14])
     local[10:26] = bytes(16)
@@ -484,7 +535,14 @@ def _split(head: bytes) -> tuple[bytes, bytes]:
 def fill_head(
     stable: bytes, time: bytes, sums: tuple[int, int, int], offset: int
 ) -> tuple[bytes, bytes]:
-    """Return the complete local and central headers. `sums` are checksum, packed size and size."""
+    """Return the complete local and central headers.
+
+    Args:
+        stable: A template from `take_head`.
+        time: The four bytes of MS-DOS time and date from `take_head`.
+        sums: The CRC-32, the compressed size and the uncompressed size.
+        offset: Where the local header begins in the archive, in bytes.
+    """
     local, central = map(bytearray, _split(stable))
     fields = struct.pack("<III", *sums)
     streamed = int.from_bytes(local[6:8], "little") & STREAMED
@@ -495,26 +553,44 @@ def fill_head(
 
 
 def whole_head(data: memoryview, member: ZipMember) -> bytes:
-    """Return the headers as they are, but without the offset, which `place_head` adds."""
+    """Return the headers as they are, but without the offset, which `place_head` adds.
+
+    Args:
+        data: The whole archive.
+        member: One of `read(data).members`.
+    """
     central = bytearray(data[member.central])
     central[42:46] = bytes(4)
     return bytes(data[member.local]) + bytes(central)
 
 
 def place_head(whole: bytes, offset: int) -> tuple[bytes, bytes]:
-    """Return the local and central headers of a `whole_head` with an offset."""
+    """Return the local and central headers of a `whole_head` with an offset.
+
+    Args:
+        whole: The local header followed by the central one, as from `whole_head`.
+        offset: Where the local header begins in the archive, in bytes.
+    """
     local, central = _split(whole)
     return local, central[:42] + struct.pack("<I", offset) + central[46:]
 
 
 def head_sums(whole: bytes) -> tuple[int, int]:
-    """Return checksum and size of the content from a `whole_head`."""
+    """Return checksum and size of the content from a `whole_head`.
+
+    Args:
+        whole: The local header followed by the central one, as from `whole_head`.
+    """
     crc, _, size = struct.unpack("<III", _split(whole)[1][16:28])
     return crc, size
 
 
 def head_name(stable: bytes) -> str:
-    """Return the name in a header template. Raises InvalidArchive if it is truncated."""
+    """Return the name in a header template. Raises InvalidArchive if it is truncated.
+
+    Args:
+        stable: The headers from `take_head` or `whole_head`.
+    """
     _, central = _split(stable)
     length = int.from_bytes(central[28:30], "little")
     if len(central) < CENTRAL + length:
@@ -523,5 +599,12 @@ def head_name(stable: bytes) -> str:
 
 
 def fill_end(end: bytes, count: int, size: int, start: int) -> bytes:
-    """Return the end record for a central directory of `size` bytes at `start`."""
+    """Return the end record for a central directory.
+
+    Args:
+        end: An end record such as `Zip.end`, whose other fields and comment are kept.
+        count: The number of members, at most 65,535.
+        size: The length of the central directory in bytes.
+        start: Its offset in the archive.
+    """
     return end[:8] + struct.pack("<HHII", count, count, size, start) + end[20:]

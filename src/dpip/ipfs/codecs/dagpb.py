@@ -19,9 +19,12 @@ _COMMON_PREFIXES = frozenset({b"\x12\x20", b"\x01\x55\x12\x20", b"\x01\x70\x12\x
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A link: the child's CID, its name, and the total size of all blocks below it.
+    """A link from a DAG-PB node to a child.
 
-    Bytes in the name that are not UTF-8 are lone surrogates.
+    Args:
+        cid: The child's root block.
+        name: Its name in a directory; "" in a file. Bytes that are not UTF-8 are lone surrogates.
+        tsize: Bytes of the child's block and of all blocks below it.
     """
 
     cid: CID

@@ -61,9 +61,17 @@ FIELDS = "id, sha256, filename, size, root, profile, recipe, used"
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """One archive. `root` is its published file, `profile` what `ipfs add` would make of it.
+    """An archive that has been imported into the block store.
 
-    `recipe` is None for an archive that stays whole. `used` is seconds since the epoch.
+    Args:
+        id: Its row in the store's index.
+        sha256: The hash of the file, as 64 lower-case hexadecimal digits.
+        filename: Without a folder, such as "flask-3.0.0.tar.gz".
+        size: Of the complete file, in bytes.
+        root: The UnixFS file under which it is published.
+        profile: The CID that `ipfs add` would give it.
+        recipe: How to rebuild it; None for an archive that stays whole.
+        used: Its last use, in seconds since the epoch.
     """
 
     id: int
@@ -79,7 +87,9 @@ class Archive:
 class Archives:
     """The archives of a store, by SHA-256. Safe to use from any thread and process.
 
-    `files` stores the complete files; by default they are in a folder next to the blocks.
+    Args:
+        store: Holds their list, their recipes and their pins.
+        files: Holds the complete files. Default: a folder next to the blocks.
     """
 
     def __init__(self, store: DiskBlockstore, files: ArchiveStore | None = None) -> None:

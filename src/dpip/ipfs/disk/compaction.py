@@ -52,11 +52,16 @@ def compact(
     pause: float = 0.0,
     progress: Callable[[int, int], object] = lambda *_: None,
 ) -> CompactionResult:
-    """Compact all packs with enough unused space. Sleeps `pause` seconds between steps.
+    """Rewrite all packs with enough unused space.
 
     The used blocks of a pack are copied before it is deleted. So packs with little to copy come
-    first, and packs for which there is not enough disk space are skipped. `progress` gets the
-    estimated bytes to copy, and those copied.
+    first, and packs for which there is not enough disk space are skipped.
+
+    Args:
+        store: It may be in use meanwhile.
+        dead: The share of a pack, from 0 to 1, that must be unused.
+        pause: Seconds to sleep between steps, so that other writers get their turn.
+        progress: Called with the estimated number of bytes to copy, and the number copied.
     """
     result = CompactionResult()
     due = store.index.read(_DUE, 1 - dead)

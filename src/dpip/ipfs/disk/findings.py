@@ -7,9 +7,14 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class FileFinding:
-    """What is wrong with the file `name`. `kind` is a stable identifier, `detail` is for people.
+    """What is wrong with a file.
 
-    `hashes` has the SHA-256 that the file has in each place, such as "index" and "store".
+    Args:
+        kind: A stable identifier, such as "damaged-archive".
+        name: The file, as it is shown to the user.
+        detail: An explanation for people.
+        hashes: The SHA-256 that the file has in each place, such as "index" and "store".
+        repaired: Whether the check has already mended it.
     """
 
     kind: str

@@ -35,7 +35,13 @@ def check_blocks(
     repair: bool = False,
     progress: Callable[[int, int], object] = lambda *_: None,
 ) -> Iterator[FileFinding]:
-    """Hash all blocks, and look for files that belong to nothing. `progress` counts bytes."""
+    """Hash all blocks, and look for files that belong to nothing.
+
+    Args:
+        archives: The block store, together with its pins and its complete files.
+        repair: Remove what is damaged or stray, instead of only reporting it.
+        progress: Called with the total number of bytes, and the number checked.
+    """
     yield from _frames(archives.store, progress, repair=repair)
     yield from _stray_packs(archives.store, repair=repair)
     yield from _stray_files(archives, repair=repair)
@@ -50,9 +56,18 @@ def check_archive(
     deep: bool = True,
     repair: bool = False,
 ) -> FileFinding | None:
-    """Check an archive's size; if `deep`, also hash its complete file and rebuild its recipe.
+    """Return what is wrong with an archive, or None.
 
-    Raises Unavailable if this machine cannot rebuild the only copy.
+    Args:
+        archives: The block store, together with its pins and its complete files.
+        sha256: The expected hash, as 64 lower-case hexadecimal digits.
+        name: Without a folder, such as "flask-3.0.0.tar.gz".
+        size: The expected size in bytes.
+        deep: Hash the complete file and rebuild the recipe, instead of comparing only the size.
+        repair: Delete a damaged file, and restore damaged blocks from an intact file.
+
+    Raises:
+        Unavailable: This machine cannot rebuild the only copy.
     """
     whole, archive = archives.files.find(sha256, name), archives.find(sha256)
     actual = None if whole is None else whole.hash_if_present() if deep else sha256

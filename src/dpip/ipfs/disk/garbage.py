@@ -49,9 +49,13 @@ _NEXT_BLOCKS = (
 class CollectionResult:
     """What a collection removed, or would remove.
 
-    `size` is in bytes: complete files and uncompressed blocks. `young` is the number of unreachable
-    blocks that were kept because of their age, `missing` the number of nodes that are linked to but
-    not stored.
+    Args:
+        blocks: The number of removed blocks.
+        size: Bytes of the removed complete files and uncompressed blocks.
+        archives: The number of removed archives.
+        kept: The number of blocks that are still reachable.
+        young: The number of unreachable blocks that were kept because of their age.
+        missing: The number of nodes that are linked to, but not stored.
     """
 
     blocks: int = 0
@@ -75,13 +79,20 @@ def collect(
 ) -> CollectionResult:
     """Remove all blocks and archives that no pin reaches.
 
-    Pins whose (root, name) is in `released` are ignored. `forget` is called with the SHA-256 of
-    each archive before it is removed, inside the write transaction. For multihashes in `settled`,
-    which no running import needs, `settled_grace` replaces `grace`. `progress` gets the total, the
-    number done and a name, in turn for pins, archives and blocks.
-
     Raises Damaged or ContentMismatch if a node cannot be read, because the blocks below it are
     unknown. Nothing more is removed then.
+
+    Args:
+        archives: The block store, together with its pins and its complete files.
+        grace: Seconds for which a new block is kept without a pin, so that imports can finish.
+        dry_run: Only count what would be removed.
+        released: Pins to ignore, each as (root, name).
+        settled: Multihashes of blocks that no running import needs.
+        settled_grace: Replaces `grace` for the blocks in `settled`.
+        forget: Called with the SHA-256 of each archive before it is removed, inside the write
+            transaction.
+        progress: Called with the total, the number done and a name, in turn for pins, archives and
+            blocks.
     """
     store, result = archives.store, CollectionResult()
     cutoff = int(store.clock() - grace)

@@ -34,7 +34,11 @@ WINDOW_AGE = 5.0
 
 
 class ArchiveBlockstore(WritableBlockstore):
-    """The blocks of a store and the leaves of its archives."""
+    """The blocks of a store and the leaves of its archives.
+
+    Args:
+        archives: Leaves are read from their files. Other reads, and writes, go to `archives.store`.
+    """
 
     def __init__(self, archives: Archives) -> None:
         self.archives = archives

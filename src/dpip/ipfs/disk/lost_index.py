@@ -31,6 +31,10 @@ def reindex(folder: Path, clock: Callable[[], float]) -> DiskBlockstore:
 
     No other process may use the store. The new index replaces the old one only when it is complete,
     because opening a store deletes all packs that its index does not have.
+
+    Args:
+        folder: The folder that `DiskBlockstore` was given.
+        clock: Returns seconds since the epoch. All blocks count as written now.
     """
     for suffix in ("-wal", "-shm", ""):
         (folder / f"{REBUILT_INDEX}{suffix}").unlink(missing_ok=True)

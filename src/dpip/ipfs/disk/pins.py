@@ -30,7 +30,11 @@ class ContentPin:
 
 
 class Pins:
-    """The pins of a store. All pins are recursive."""
+    """The pins of a store. All pins are recursive.
+
+    Args:
+        store: Its index holds the pins, so all processes that open it see the same ones.
+    """
 
     def __init__(self, store: DiskBlockstore) -> None:
         self._store = store

@@ -60,10 +60,15 @@ def trim(
     keep: float = KEEP,
     stop: Callable[[], bool] = lambda: False,
 ) -> TrimResult:
-    """Delete complete files until the others take at most `limit` bytes.
+    """Delete complete files that recipes can rebuild, the least recently used first.
 
-    Takes about as long as compressing them, so run it in the background. `stop` is called between
-    archives.
+    Takes about as long as compressing them, so run it in the background.
+
+    Args:
+        archives: The block store, together with its pins and its complete files.
+        limit: Bytes that the remaining complete files may take. With 0, as many as possible go.
+        keep: Seconds for which an archive stays after its last use.
+        stop: Called between archives; returns True to end early.
     """
     present = sorted(archives.present(), key=lambda one: one.used)
     size = sum(one.size for one in present)
@@ -121,7 +126,11 @@ class LimitResult:
 
 
 def store_size(archives: Archives) -> int:
-    """Return the size of blocks and complete archives on disk, in bytes."""
+    """Return the size of blocks and complete archives on disk, in bytes.
+
+    Args:
+        archives: All of `archives.files` are listed, so the time grows with their number.
+    """
     (packs,) = archives.store.index.read_one("SELECT COALESCE(SUM(size), 0) FROM packs")
     return int(packs) + sum(file.size for file in archives.files)
 
@@ -129,11 +138,13 @@ def store_size(archives: Archives) -> int:
 def plan_removal(
     archives: Archives, limit: int, *, spared: Collection[str] = (), keep: float = KEEP
 ) -> RemovalPlan:
-    """Return what to remove to get below `limit` bytes.
+    """Return what to remove to get below a limit. The plan is empty if it is not exceeded.
 
-    The plan is empty if the limit is 0 or not exceeded.
-
-    Archives whose SHA-256 is in `spared`, or that were used less than `keep` seconds ago, stay.
+    Args:
+        archives: The block store, together with its pins and its complete files.
+        limit: Bytes, as `store_size` counts them. 0 means no limit.
+        spared: The hexadecimal SHA-256 of each archive that must stay.
+        keep: Seconds for which an archive stays after its last use.
     """
     # Every archive has the automatic pin. Without it, the marks show what somebody has pinned.
     marks = ReachableBlocks(archives.store, frozenset({PIN}))
@@ -202,9 +213,20 @@ def enforce_limit(
 ) -> LimitResult:
     """Remove archives as `plan_removal` says, collect garbage and compact the packs.
 
-    `forget` is called with each SHA-256 before the archive is removed, inside the write
-    transaction, and `stop` between archives. If the process is killed, the store stays valid and
-    the next call continues. `progress` is that of `collect`.
+    If the process is killed, the store stays valid and the next call continues.
+
+    Args:
+        archives: The block store, together with its pins and its complete files.
+        limit: Bytes, as `store_size` counts them. 0 means no limit.
+        spared: The hexadecimal SHA-256 of each archive that must stay.
+        forget: Called with the SHA-256 of each archive before it is removed, inside the write
+            transaction.
+        keep: Seconds for which an archive stays after its last use.
+        settled: Replaces `grace` for the blocks of the removed archives.
+        grace: Seconds for which a new block is kept without a pin, so that imports can finish.
+        pause: Seconds to sleep between the steps of `compact`.
+        stop: Called between archives; returns True to end early.
+        progress: As for `collect`.
     """
     before = store_size(archives)
     if not limit or before <= limit:

@@ -52,11 +52,16 @@ REBUILT_INDEX = "index.remade.sqlite"
 
 
 class DiskBlockstore:
-    """Blocks in packs below `folder`. See `WritableBlockstore` for the methods.
+    """Blocks in pack files. See `WritableBlockstore` for the methods.
 
-    `clock` returns seconds since the epoch and sets the time of writing. `reindexing` opens the
-    store with a new index, which `reindex` fills. Raises Damaged if the index is missing or not
-    readable, and Unwritable, Unavailable or NewerFormat.
+    Raises Damaged if the index is missing or not readable, and Unwritable, Unavailable or
+    NewerFormat.
+
+    Args:
+        folder: Holds the packs, their index and the journal. It is created if necessary.
+        clock: Returns seconds since the epoch, for the age of blocks.
+        pack_size: The size in bytes at which a new pack is started.
+        reindexing: Open the store with a new index, which `reindex` fills.
     """
 
     def __init__(
@@ -232,7 +237,11 @@ def _has_bytes(path: Path) -> bool:
 
 
 class Batch:
-    """Collects blocks and writes them in large transactions. Thread-safe."""
+    """Collects blocks and writes them in large transactions. Thread-safe.
+
+    Args:
+        store: Gets the blocks. It does not have them until the batch is written.
+    """
 
     def __init__(self, store: DiskBlockstore) -> None:
         self._store = store

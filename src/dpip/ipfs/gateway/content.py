@@ -31,9 +31,13 @@ class Unresolvable(IpfsError):
 
 @dataclass(frozen=True, slots=True)
 class ContentSource:
-    """A block store and IPNS records. `clock` returns nanoseconds since 1970.
+    """What a gateway serves.
 
-    `dns` resolves domain names.
+    Args:
+        store: Has the blocks for paths below `/ipfs/`.
+        records: Has the records for names below `/ipns/`.
+        clock: Returns nanoseconds since 1970.
+        dns: Resolves domain names by DNSLink. Without it, they do not resolve.
     """
 
     store: Blockstore
@@ -66,6 +70,10 @@ def resolve_names(
 
     That is None for a path that never changes. Raises InvalidCid, or Unresolvable if a name has no
     valid record.
+
+    Args:
+        source: Its records, DNS and clock are used. No block is read.
+        path: If it begins with a name, up to `MAX_NAMES` names are followed.
     """
     if not path.mutable:
         return CID.parse(path.root), path.segments, None

@@ -48,7 +48,13 @@ class GatewayRequest:
 
 @dataclass(frozen=True, slots=True)
 class ContentPath:
-    """A decoded path: `/ipfs/<root>/<segments…>` or `/ipns/…`."""
+    """A decoded path: `/ipfs/<root>/<segments…>` or `/ipns/…`.
+
+    Args:
+        namespace: "ipfs" or "ipns".
+        root: A CID, an IPNS name or a domain, not yet validated.
+        segments: The names below the root, without percent-encoding.
+    """
 
     namespace: str
     root: str

@@ -44,9 +44,12 @@ _CORS = {
 
 @dataclass(frozen=True, slots=True)
 class RoutingPeer:
-    """Address of a node: peer ID and multiaddrs, such as `/dns4/host/tcp/443/tls/http`.
+    """The address of a node.
 
-    Kubo ignores all addresses if it cannot parse one of them.
+    Args:
+        id: Its peer ID, such as "12D3…".
+        addresses: Multiaddrs such as "/dns4/host/tcp/443/tls/http". Kubo ignores all of them if it
+            cannot parse one.
     """
 
     id: str
@@ -61,8 +64,12 @@ def _problem(status: int, message: str) -> Response:
 class DelegatedRouter:
     """Answers requests below `/routing/v1/`.
 
-    `peer` returns the address of this node, if it is known. `keep` stores an IPNS record that a
-    client sends, like `DiskRecords.put`. `clock` returns nanoseconds since 1970.
+    Args:
+        store: The blocks for which this node names itself as a provider.
+        records: The IPNS records that clients can get.
+        peer: Returns the address of this node, or None if it is not known.
+        keep: Stores an IPNS record that a client sends, like `DiskRecords.put`.
+        clock: Returns nanoseconds since 1970.
     """
 
     store: Blockstore

@@ -29,6 +29,10 @@ async def serve(source: ContentSource, request: Request) -> Response:
     """Answer a request below `/ipfs/` or `/ipns/`. Never fetches missing blocks.
 
     Errors of content are responses, as the specification has them.
+
+    Args:
+        source: All that this client may read. It is read in other threads.
+        request: Other methods than GET, HEAD and OPTIONS get status 405.
     """
     if request.method not in {"GET", "HEAD"}:
         status = 200 if request.method == "OPTIONS" else 405

@@ -38,7 +38,11 @@ class DnsLink:
 
 
 def is_domain(name: str) -> bool:
-    """Return whether a name is a domain name with at least two labels."""
+    """Return whether a name is a domain name with at least two labels.
+
+    Args:
+        name: What follows `/ipns/` in a path, such as "docs.example.org", in either case.
+    """
     return _DOMAIN.fullmatch(name.lower()) is not None
 
 

@@ -41,7 +41,11 @@ def is_signed_by(name: CID, signature: bytes, message: bytes) -> bool:
 
 
 class PrivateKey:
-    """An Ed25519 private key. `repr` does not show the seed."""
+    """An Ed25519 private key. `repr` does not show the seed.
+
+    Args:
+        key: A key of the package cryptography. Its public half determines the IPNS name.
+    """
 
     def __init__(self, key: Ed25519PrivateKey) -> None:
         self._key = key
@@ -110,6 +114,9 @@ def parse_name(text: str) -> CID:
     """Parse an IPNS name: a CIDv1 in any base, or a peer ID (12D3…, Qm…).
 
     Raises InvalidCid if it is neither, or a CID with another codec.
+
+    Args:
+        text: The name, with or without "/ipns/" before it.
     """
     name = text.removeprefix("/ipns/")
     if name.startswith(("1", "Qm")):
@@ -121,7 +128,11 @@ def parse_name(text: str) -> CID:
 
 
 def peer_id(name: CID) -> str:
-    """Return a name as a peer ID in base58 (12D3…), which `parse_name` reads, too."""
+    """Return a name as a peer ID in base58 (12D3…), which `parse_name` reads, too.
+
+    Args:
+        name: An IPNS name, as from `parse_name`.
+    """
     return encode_base58(name.multihash)
 
 

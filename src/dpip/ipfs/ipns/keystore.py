@@ -22,7 +22,11 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,100}")
 
 
 class Keystore:
-    """Private keys by name."""
+    """Private keys by name.
+
+    Args:
+        directory: Holds one file for each key. It need not exist yet.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

@@ -27,6 +27,9 @@ class DiskRecords:
 
     Records from unknown clients (`guest`) are stored in a subdirectory, which keeps the newest
     `MAX_GUESTS`.
+
+    Args:
+        directory: Holds the records, and the subdirectory `guests`. It need not exist yet.
     """
 
     def __init__(self, directory: Path) -> None:

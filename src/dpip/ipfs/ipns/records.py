@@ -37,7 +37,12 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """An IPNS record with a verified signature."""
+    """An IPNS record with a verified signature.
+
+    Args:
+        raw: The signed protobuf message, as it is sent and stored.
+        sequence: Of two records for a name, the one with the higher number wins.
+    """
 
     raw: bytes
     value: str
@@ -52,7 +57,16 @@ class Record:
 def create(
     key: PrivateKey, value: str, *, sequence: int, expires: int, ttl: int = DEFAULT_TTL
 ) -> Record:
-    """Create and sign a record, with the fields for readers from before 2021."""
+    """Create and sign a record, with the fields for readers from before 2021.
+
+    Args:
+        key: The record is valid for `key.name`.
+        value: The target, as "/ipfs/…" or "/ipns/…".
+        sequence: Of two records for a name, the one with the higher number wins. See
+            `next_sequence`.
+        expires: The end of its validity, in nanoseconds since 1970.
+        ttl: For how long readers may cache it, in nanoseconds.
+    """
     validity = format_time(expires).encode()
     data = dagcbor.encode({
         "Value": value.encode(), "Validity": validity, "ValidityType": 0,
@@ -65,9 +79,12 @@ def create(
 
 
 def verify(raw: bytes, name: CID, now: int | None = None) -> Record:
-    """Parse a record, and check its signature and that it has not expired at `now`.
+    """Parse a record, and check its signature and its expiry. Raises InvalidRecord.
 
-    Without `now` the expiry is not checked. Raises InvalidRecord.
+    Args:
+        raw: An untrusted protobuf message of at most `MAX_RECORD` bytes.
+        name: An IPNS name, as from `parse_name`. It contains the public key.
+        now: In nanoseconds since 1970. With None, an expired record is accepted.
     """
     if len(raw) > MAX_RECORD:
         raise InvalidRecord(f"IPNS record has {len(raw)} bytes, the limit is {MAX_RECORD}")
@@ -93,7 +110,11 @@ def verify(raw: bytes, name: CID, now: int | None = None) -> Record:
 
 
 def best(records: Iterable[Record]) -> Record | None:
-    """Return the newest record: highest sequence, then latest expiry, then highest bytes."""
+    """Return the newest record: highest sequence, then latest expiry, then highest bytes.
+
+    Args:
+        records: Records of one name. If there are none, the result is None.
+    """
     return max(records, key=lambda found: (found.sequence, found.expires, found.raw), default=None)
 
 
@@ -101,12 +122,22 @@ def next_sequence(known: int, now: int) -> int:
     """Return the sequence of a new record: the time in milliseconds, or else more than `known`.
 
     So a later publication wins even if it is made on a machine that has only the key.
+
+    Args:
+        known: The highest sequence number that the name is known to have had.
+        now: In nanoseconds since 1970.
     """
     return max(known + 1, now // 10**6)
 
 
 def republish_due(record: Record, now: int, lifetime: int = DEFAULT_LIFETIME) -> bool:
-    """Return whether less than half of a record's lifetime is left."""
+    """Return whether less than half of a record's lifetime is left.
+
+    Args:
+        record: Only its expiry matters.
+        now: In nanoseconds since 1970.
+        lifetime: For how long a new record is valid, in nanoseconds.
+    """
     return record.expires - now < lifetime // 2
 
 
@@ -115,6 +146,11 @@ def renew(key: PrivateKey, record: Record, now: int) -> Record:
 
     The later expiry wins, so the new record replaces the old one, but not a newer one with another
     value.
+
+    Args:
+        key: The key that has signed `record`. This is not checked.
+        record: It may have expired. Its TTL is kept.
+        now: In nanoseconds since 1970. The new record expires `DEFAULT_LIFETIME` later.
     """
     return create(
         key, record.value, sequence=record.sequence, expires=now + DEFAULT_LIFETIME, ttl=record.ttl
@@ -122,13 +158,21 @@ def renew(key: PrivateKey, record: Record, now: int) -> Record:
 
 
 def format_time(nanoseconds: int) -> str:
-    """Return the time in RFC 3339 format with nanoseconds, in UTC."""
+    """Return the time in RFC 3339 format with nanoseconds, in UTC.
+
+    Args:
+        nanoseconds: Since 1970, as from `time.time_ns`.
+    """
     seconds, rest = divmod(nanoseconds, SECOND)
     return f"{_EPOCH + timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%S}.{rest:09d}Z"
 
 
 def parse_time(text: str) -> int:
-    """Parse an RFC 3339 time into nanoseconds since 1970. Raises InvalidRecord."""
+    """Parse an RFC 3339 time into nanoseconds since 1970. Raises InvalidRecord.
+
+    Args:
+        text: Such as "2030-01-02T03:04:05.5Z". It needs a time zone, and may have nine decimals.
+    """
     head, dot, tail = text.partition(".")
     digits = tail[: len(tail) - len(tail.lstrip("0123456789"))] if dot else ""
     zone = tail[len(digits) :] if dot else ""

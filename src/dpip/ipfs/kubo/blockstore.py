@@ -15,8 +15,10 @@ if TYPE_CHECKING:
 class KuboBlockstore(Blockstore):
     """Blocks of a Kubo daemon, verified when they are read.
 
-    With `offline`, only blocks in the daemon's store are found; otherwise `get` waits while the
-    daemon fetches them from its peers.
+    Args:
+        kubo: The client of the daemon's RPC API.
+        offline: Find only the blocks in the daemon's store. Otherwise `get` waits while the daemon
+            fetches them from its peers.
     """
 
     def __init__(self, kubo: Kubo, *, offline: bool = True) -> None:

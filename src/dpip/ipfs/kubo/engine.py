@@ -60,7 +60,14 @@ class Holdings:
 
 
 class KuboEngine:
-    """Sends the content of `store` to one daemon. Not for concurrent use."""
+    """Sends the content of `store` to one daemon. Not for concurrent use.
+
+    Args:
+        kubo: The client of the daemon's RPC API.
+        store: Has all blocks of what is to be sent.
+        owner: A name without slashes. It marks this engine's pins and MFS folder, so that several
+            can share a daemon.
+    """
 
     def __init__(self, kubo: Kubo, store: Blockstore, owner: str) -> None:
         self._kubo = kubo

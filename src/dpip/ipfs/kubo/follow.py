@@ -30,7 +30,13 @@ MAX_RETRY_DELAY = 60.0
 
 
 class NameFollower:
-    """Stores new records of IPNS names. Call `step` every `POLL_INTERVAL` seconds."""
+    """Stores new records of IPNS names. Call `step` every `POLL_INTERVAL` seconds.
+
+    Args:
+        kubo: The client of a daemon. Nothing is followed unless it uses pubsub for names.
+        records: Verifies and stores the new records.
+        clock: Returns nanoseconds since 1970.
+    """
 
     def __init__(
         self, kubo: Kubo, records: DiskRecords, *, clock: Callable[[], int] = time.time_ns

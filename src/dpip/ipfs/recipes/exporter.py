@@ -51,11 +51,19 @@ def rebuild(
     """Write the archive of a recipe and return its description.
 
     A recipe can come from an untrusted peer, so reading, memory and output are limited by the
-    archive's size. Pass `size` if it is known; otherwise the recipe can claim any size.
+    archive's size.
 
-    The output is valid only if this function returns. `get` is called from several threads. Raises
-    NotFound if a block is missing, Unavailable if an encoder is missing, ContentMismatch if the
-    result is wrong, and InvalidArchive if the recipe is invalid.
+    Args:
+        get: Returns the data of a block for its CID. It is called from several threads.
+        cid: The root of the recipe, such as `Archive.recipe`.
+        write: Gets the archive piece by piece. That is valid only if this function returns.
+        size: The archive's size in bytes, if it is known. Otherwise the recipe can claim any.
+
+    Raises:
+        NotFound: A block is missing.
+        Unavailable: An encoder is missing.
+        ContentMismatch: The result is wrong.
+        InvalidArchive: The recipe is invalid.
     """
     about = read_about(get, cid)
     if size not in {None, about.size}:

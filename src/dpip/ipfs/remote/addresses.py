@@ -32,6 +32,9 @@ def parse_address(text: str) -> Address:
     """Parse a bare CID or name, `/ipfs/…`, `ipfs://…`, or the URL of a path or subdomain gateway.
 
     The target is not validated. Raises InvalidPath for any other URL.
+
+    Args:
+        text: As a user gives it, with or without a path, such as "ipns://example.org/simple".
     """
     if found := _NATIVE.fullmatch(text):
         return Address(found[1] or found[2], found[3], found[4].strip("/"))
@@ -59,6 +62,10 @@ def server_url(text: str) -> str:
     """Return the base URL for a URL or a multiaddr, such as `/ip4/127.0.0.1/tcp/8080`.
 
     Raises InvalidArgument.
+
+    Args:
+        text: An http or https URL, or a TCP multiaddr. That means http unless it ends with "/https"
+            or "/tls/http".
     """
     url = text
     if found := _MULTIADDR.fullmatch(text):
@@ -78,5 +85,8 @@ def gateway_url(text: str) -> str:
     """Return the base URL of a gateway; lists of gateways often end them with `/ipfs/`.
 
     Raises InvalidArgument.
+
+    Args:
+        text: A URL or a multiaddr, as for `server_url`.
     """
     return re.sub(r"(?<!/)/ip[fn]s$", "", server_url(text))

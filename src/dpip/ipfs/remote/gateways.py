@@ -44,7 +44,13 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """An HTTP response. `headers` has lower-case names."""
+    """An HTTP response.
+
+    Args:
+        status: Any status code, including those of errors.
+        headers: By lower-case name.
+        body: Cut off at the limit that `send` was given.
+    """
 
     status: int
     headers: dict[str, str]
@@ -67,7 +73,14 @@ class Http(Protocol):
 
 
 class DirectHttp:
-    """`Http` without proxies and redirects, for peers. `timeout` is in seconds."""
+    """`Http` without proxies and redirects, for peers.
+
+    Args:
+        url: The base URL, such as "http://127.0.0.1:8080".
+        timeout: Limits each wait for the network, in seconds.
+        dial: Returns a connected socket for a host, a port and a time-out. It can refuse an address
+            by raising OSError. Default: connect by the system's name resolution.
+    """
 
     def __init__(self, url: str, *, timeout: float = 20, dial: Dial | None = None) -> None:
         self.url = url
@@ -109,6 +122,9 @@ class GatewayClient(Blockstore):
     """One trustless gateway as a `Remote`. Thread-safe.
 
     All methods raise NotFound, Unavailable and, for wrong data, ContentMismatch.
+
+    Args:
+        connection: A `DirectHttp`, or the caller's own transport. `close` closes it.
     """
 
     def __init__(self, connection: Http) -> None:
@@ -156,7 +172,12 @@ class GatewayClient(Blockstore):
 
 
 class GatewayBlockstore(Blockstore):
-    """Read-only block store over several gateways or other remotes, in order of preference."""
+    """Read-only block store over several gateways or other remotes, in order of preference.
+
+    Args:
+        remotes: At least one. The one that has answered last is asked first.
+        hedge_after: Seconds without an answer after which the next one is asked too.
+    """
 
     def __init__(self, remotes: Sequence[Remote], *, hedge_after: float = 0.3) -> None:
         if not remotes:
@@ -221,6 +242,9 @@ def in_thread(work: Callable[[], T]) -> Future[T]:
     """Start a request in a thread that nobody has to wait for.
 
     In a pool, a silent server would occupy all threads, and delay the end of the process.
+
+    Args:
+        work: Starts at once, and cannot be cancelled. The future gets its result or its exception.
     """
     future: Future[T] = Future()
 

@@ -33,7 +33,12 @@ class ResolvedPath:
 
 
 def get(store: Blockstore, cid: CID) -> bytes:
-    """Return a block's data. Identity CIDs contain it themselves."""
+    """Return a block's data. Identity CIDs contain it themselves.
+
+    Args:
+        store: Asked for all other CIDs, and raises NotFound if it lacks the block.
+        cid: Of any codec; the data is not decoded.
+    """
     data = inline(cid)
     return store.get(cid) if data is None else data
 
@@ -45,12 +50,22 @@ def block_size(store: Blockstore, cid: CID) -> int:
 
 
 def load(store: Blockstore, cid: CID) -> nodes.UnixfsEntry:
-    """Return a block as a UnixFS entry. Raises NotFound or InvalidBlock."""
+    """Return a block as a UnixFS entry. Raises NotFound or InvalidBlock.
+
+    Args:
+        store: Only the one block is read from it.
+        cid: Of a DAG-PB or raw block.
+    """
     return nodes.read(cid, get(store, cid))
 
 
 def children(cid: CID, block: bytes) -> list[CID]:
-    """Return the CIDs that a block links to, in order."""
+    """Return the CIDs that a block links to, in order.
+
+    Args:
+        cid: Gives the codec. Any other than DAG-PB, DAG-CBOR and raw raises InvalidBlock.
+        block: The encoded data. Its hash is not checked.
+    """
     codec = cid.codec
     if codec == DAG_PB:
         return [link.cid for link in dagpb.decode(block).links]
@@ -62,12 +77,21 @@ def children(cid: CID, block: bytes) -> list[CID]:
 
 
 def named_links(block: bytes) -> Sequence[dagpb.Link]:
-    """Return the links of a DAG-PB block, with their names and sizes. Raises InvalidBlock."""
+    """Return the links of a DAG-PB block, with their names and sizes. Raises InvalidBlock.
+
+    Args:
+        block: The encoded node. In a shard, the names still begin with their slots.
+    """
     return dagpb.decode(block).links
 
 
 def entries(store: Blockstore, entry: nodes.UnixfsEntry) -> Iterator[dagpb.Link]:
-    """Yield the entries of a plain or sharded directory. Raises InvalidPath for other nodes."""
+    """Yield the entries of a plain or sharded directory. Raises InvalidPath for other nodes.
+
+    Args:
+        store: Has the shards, if the directory is sharded.
+        entry: The directory's root, from `load`.
+    """
     if entry.kind is nodes.Kind.HAMT:
         return hamt.entries(lambda child: load(store, child), entry)
     if entry.kind is not nodes.Kind.DIRECTORY:
@@ -76,9 +100,10 @@ def entries(store: Blockstore, entry: nodes.UnixfsEntry) -> Iterator[dagpb.Link]
 
 
 def split(path: str) -> tuple[CID, tuple[str, ...]]:
-    """Parse `/ipfs/<cid>/…` or `<cid>/…` into root and segments. Raises InvalidPath.
+    """Return the root and the segments of a path. Raises InvalidPath and LimitExceeded.
 
-    The path must be decoded. Empty segments are ignored.
+    Args:
+        path: "/ipfs/<cid>/…" or "<cid>/…", without percent-encoding. Empty segments are ignored.
     """
     parts = path.removeprefix("/ipfs/").split("/")
     try:
@@ -95,6 +120,11 @@ def resolve(store: Blockstore, root: CID, segments: Sequence[str]) -> ResolvedPa
     """Resolve a path through UnixFS and DAG-CBOR. It ends at a block if it ends inside it.
 
     Raises NoLink if the path does not exist, and NotFound if a block is missing.
+
+    Args:
+        store: Has the blocks along the path.
+        root: Where the path begins.
+        segments: Decoded names, as from `split`. Without any, the result is the root.
     """
     cid, roots = root, [root]
     before: list[CID] = []

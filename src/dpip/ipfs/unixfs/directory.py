@@ -52,6 +52,11 @@ class Directory:
 
     Of a stored one, only the shards on the way to a change are read and written. Raises NotFound,
     or InvalidBlock if `cid` is not a directory.
+
+    Args:
+        store: Has the stored directory, and gets the new blocks.
+        cid: A plain or sharded directory. With None, the directory begins empty.
+        max_plain: The size of its block, in bytes, above which the directory is sharded.
     """
 
     def __init__(

@@ -30,7 +30,12 @@ class Extent:
 
 
 def size(store: Blockstore, cid: CID) -> int:
-    """Return a file's length in bytes. Only reads the root block."""
+    """Return a file's length in bytes. Only reads the root block.
+
+    Args:
+        store: Needs to have only that block.
+        cid: The root of a UnixFS file, or a raw block.
+    """
     return dag.block_size(store, cid) if cid.codec == RAW else _file(cid, dag.load(store, cid)).size
 
 
@@ -38,13 +43,24 @@ def read(store: Blockstore, cid: CID, start: int = 0, stop: int | None = None) -
     """Yield a file's data from `start` up to `stop`, block by block.
 
     Raises NotFound if a block is missing, and InvalidBlock if sizes in the DAG are inconsistent.
+
+    Args:
+        store: Has the blocks of the file. Only those for the range are read.
+        cid: The root of a UnixFS file, or a raw block.
+        start: The offset of the first byte.
+        stop: The offset after the last byte. None, or a larger one than the file has, is its end.
     """
     for extent in extents(store, cid, start, stop):
         yield content(store, extent)
 
 
 def content(store: Blockstore, extent: Extent) -> bytes:
-    """Return the data of an extent."""
+    """Return the data of an extent.
+
+    Args:
+        store: Read only if the extent does not carry its data.
+        extent: One of the results of `extents`.
+    """
     if extent.data is not None:
         return extent.data
     block = dag.get(store, extent.cid)
@@ -57,7 +73,14 @@ def content(store: Blockstore, extent: Extent) -> bytes:
 def extents(
     store: Blockstore, cid: CID, start: int = 0, stop: int | None = None
 ) -> Iterator[Extent]:
-    """Yield the extents from `start` up to `stop`. Raw leaves are not read."""
+    """Yield the extents from `start` up to `stop`. Raw leaves are not read.
+
+    Args:
+        store: Has the inner nodes of the file.
+        cid: The root of a UnixFS file, or a raw block.
+        start: The offset of the first byte.
+        stop: The offset after the last byte. None, or a larger one than the file has, is its end.
+    """
     entry = None if cid.codec == RAW else _file(cid, dag.load(store, cid))
     total = dag.block_size(store, cid) if entry is None else entry.size
     stop = total if stop is None else min(stop, total)

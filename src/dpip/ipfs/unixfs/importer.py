@@ -44,6 +44,10 @@ class Profile:
 
     The defaults are `unixfs-v1-2025` (https://specs.ipfs.tech/ipips/ipip-0499/). As there, CIDs
     have version 1, and leaves are raw blocks.
+
+    Args:
+        chunker: As for `ipfs add --chunker`, in bytes: "size-N", "rabin", "rabin-AVG" or
+            "rabin-MIN-AVG-MAX"; or dpip's own "fastcdc-AVG".
     """
 
     chunker: str = "size-1048576"
@@ -58,7 +62,13 @@ UNIXFS_V1_2025 = Profile()
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A leaf, and its position in the file."""
+    """A leaf, and its position in the file.
+
+    Args:
+        cid: Of a raw block.
+        offset: Bytes of the file before it.
+        length: In bytes.
+    """
 
     cid: CID
     offset: int
@@ -89,8 +99,10 @@ class _Subtree:
 class FileHasher:
     """Converts a stream to a UnixFS file.
 
-    `sink` is called in the caller's thread with each block, leaves in file order, children before
-    parents. Without it, only CIDs are calculated.
+    Args:
+        profile: The chunker and the layout, which determine the CID.
+        sink: Called in the caller's thread with each block: leaves in file order, children before
+            parents. Without it, only CIDs are calculated.
     """
 
     def __init__(self, profile: Profile = UNIXFS_V1_2025, sink: Sink | None = None) -> None:
@@ -144,7 +156,13 @@ def file_of(chunks: Iterable[bytes | memoryview], sink: Sink | None = None) -> U
 def layout(
     leaves: Sequence[Leaf], profile: Profile = UNIXFS_V1_2025, sink: Sink | None = None
 ) -> UnixfsFile:
-    """Return a file over consecutive leaves. The balanced layout needs at least one."""
+    """Return a file over consecutive leaves. The balanced layout needs at least one.
+
+    Args:
+        leaves: In file order, without gaps.
+        profile: Its `max_links` and `trickle` shape the tree. Its chunker is not used.
+        sink: Called with each inner node, children before parents.
+    """
     level = [_Subtree(leaf.cid, leaf.length, leaf.length) for leaf in leaves]
     nodes: list[Block] = []
     if profile.trickle:

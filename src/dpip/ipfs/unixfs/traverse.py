@@ -26,10 +26,12 @@ MAX_BLOCKS = 200_000_000
 
 
 def walk(store: Blockstore, root: CID, seen: set[bytes] | None = None) -> Iterator[Block]:
-    """Yield the blocks of the DAG below `root`, including `root`, except those in `seen`.
+    """Yield the blocks of a DAG, depth-first. Raises NotFound at the first missing block.
 
-    `seen` is a set of multihashes; visited blocks are added to it. Raises NotFound at the first
-    missing block.
+    Args:
+        store: Read one block at a time, as they are yielded.
+        root: The first block.
+        seen: Multihashes of blocks to leave out, with all below them. Visited blocks are added.
     """
     seen = set() if seen is None else seen
     stack, leaves = [root], set[bytes]()
@@ -92,6 +94,12 @@ def changed_entries(store: Blockstore, old: CID, new: CID, depth: int = 0) -> It
 
     Names may be repeated. Raises NotFound, InvalidBlock, and InvalidPath if a CID is not a
     directory.
+
+    Args:
+        store: Has the blocks of both directories.
+        old: The earlier directory, plain or sharded.
+        new: The later one.
+        depth: The level of shards, for the recursion. Callers leave it out.
     """
     if old.multihash == new.multihash:
         return
