@@ -19,12 +19,13 @@ import time
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from dpip.base.backoff import backoff
 from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedLogin
-from dpip.base.http.pip_config import configuration, public_index
+from dpip.base.http.pip_config import configuration, public_index_url
 from dpip.base.http.urls import filename_in, index_root, without_credentials
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing
@@ -231,10 +232,12 @@ class ConfiguredIndex:
         health.is_watched = True
         while True:
             await health.has_failed.wait()
-            pause = self._settings.timeouts.upstream_check
+            first = self._settings.timeouts.upstream_check
+            failures = 0
             while health.failure is not None:
-                await asyncio.sleep(pause)
-                pause = min(2 * pause, LONGEST_PAUSE)
+                failures += 1
+                delay = backoff(failures, first=first, longest=max(first, LONGEST_PAUSE))
+                await asyncio.sleep(delay)
                 if await self._is_answered(*self._last_failed):
                     health.note_answer()
                     health.recoveries += 1
@@ -324,7 +327,7 @@ class ConfiguredIndex:
     def _is_public_index(self) -> bool:
         """The public index ignores logins, such as the `default` entry of a netrc file."""
         try:
-            return self.root == index_root(public_index().url)
+            return self.root == index_root(public_index_url())
         except DpipError:
             return False
 

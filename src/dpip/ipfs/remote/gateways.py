@@ -8,13 +8,14 @@ also the next one if there is no answer within `hedge_after` seconds or an answe
 from __future__ import annotations
 
 import contextlib
-import http.client
 import threading
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 from urllib.parse import quote
+
+from dpip.base.http.pool import NETWORK_ERRORS, Dial, describe, root_cause
 
 from ..blockstore import Blockstore
 from ..cid import CID, inline, verify
@@ -31,8 +32,6 @@ from .connections import ConnectionPool, HttpRequest
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from .connections import Dial
-
 MAX_BLOCK = 4 * 2**20
 MAX_RECORD = 10 * 2**10
 MAX_REASON = 200
@@ -45,7 +44,13 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """An HTTP response. `headers` has lower-case names."""
+    """An HTTP response.
+
+    Args:
+        status: Any status code, including those of errors.
+        headers: By lower-case name.
+        body: Cut off at the limit that `send` was given.
+    """
 
     status: int
     headers: dict[str, str]
@@ -68,7 +73,14 @@ class Http(Protocol):
 
 
 class DirectHttp:
-    """`Http` without proxies and redirects, for peers. `timeout` is in seconds."""
+    """`Http` without proxies and redirects, for peers.
+
+    Args:
+        url: The base URL, such as "http://127.0.0.1:8080".
+        timeout: Limits each wait for the network, in seconds.
+        dial: Returns a connected socket for a host, a port and a time-out. It can refuse an address
+            by raising OSError. Default: connect by the system's name resolution.
+    """
 
     def __init__(self, url: str, *, timeout: float = 20, dial: Dial | None = None) -> None:
         self.url = url
@@ -80,14 +92,14 @@ class DirectHttp:
             with self._connections.exchange(request) as response:
                 body = response.read(limit)
                 # If the connection closes early, `read` with a limit returns less and raises no
-                # error. `length` is what is still missing of the Content-Length.
-                if len(body) < limit and response.length:
+                # error. `length_remaining` is what is still missing of the Content-Length.
+                if len(body) < limit and response.length_remaining:
                     raise Unavailable(f"{self.url}: the response is truncated")
                 headers = {name.lower(): value for name, value in response.headers.items()}
                 return Answer(response.status, headers, body)
-        except (OSError, http.client.HTTPException, ValueError) as error:
-            why = "timed out" if isinstance(error, TimeoutError) else str(error)
-            raise Unavailable(f"{self.url}: {why or type(error).__name__}") from None
+        except (*NETWORK_ERRORS, ValueError) as error:
+            why = "timed out" if isinstance(root_cause(error), TimeoutError) else describe(error)
+            raise Unavailable(f"{self.url}: {why}") from None
 
     def close(self) -> None:
         """Close idle connections."""
@@ -110,6 +122,9 @@ class GatewayClient(Blockstore):
     """One trustless gateway as a `Remote`. Thread-safe.
 
     All methods raise NotFound, Unavailable and, for wrong data, ContentMismatch.
+
+    Args:
+        connection: A `DirectHttp`, or the caller's own transport. `close` closes it.
     """
 
     def __init__(self, connection: Http) -> None:
@@ -157,7 +172,12 @@ class GatewayClient(Blockstore):
 
 
 class GatewayBlockstore(Blockstore):
-    """Read-only block store over several gateways or other remotes, in order of preference."""
+    """Read-only block store over several gateways or other remotes, in order of preference.
+
+    Args:
+        remotes: At least one. The one that has answered last is asked first.
+        hedge_after: Seconds without an answer after which the next one is asked too.
+    """
 
     def __init__(self, remotes: Sequence[Remote], *, hedge_after: float = 0.3) -> None:
         if not remotes:
@@ -222,6 +242,9 @@ def in_thread(work: Callable[[], T]) -> Future[T]:
     """Start a request in a thread that nobody has to wait for.
 
     In a pool, a silent server would occupy all threads, and delay the end of the process.
+
+    Args:
+        work: Starts at once, and cannot be cancelled. The future gets its result or its exception.
     """
     future: Future[T] = Future()
 
