@@ -130,6 +130,8 @@ class Home:
 
     resolver_cache = _Entry("resolve")
     """Used to find the dependencies of what `dpip install` installs, and a mirror selects."""
+    lock_summaries = _Entry("lock-summaries")
+    """What commands have read from lock files, see `dpip.client.lock_files`."""
     tools = _Entry("tools")
     """The certificates of the proxies of commands."""
     gitignore = _Entry(".gitignore")

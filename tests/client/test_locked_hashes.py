@@ -52,6 +52,7 @@ name = "bulb"
 files = [{{file = "bulb-1.0.tar.gz", hash = "sha256:{C}"}}]
 [package.source]
 type = "url"
+url = "https://host.example/bulb-1.0.tar.gz"
 """
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from pathlib import Path
 
@@ -18,6 +19,7 @@ OF_INDEX = NamedFile(HASH, is_direct=False)
 NEIGHBOUR = f'[[package]]\nname = "desk"\nfiles = [{{hash = "sha256:{OTHER}"}}]\n'
 FILES = f'files = [\n    {{file = "lamp.whl", hash = "sha256:{HASH}"}},\n]\n'
 UV_LOCK = f"""{NEIGHBOUR}[[package]]
+name = "lamp"
 source = {{ url = "{URL}" }}
 wheels = [{{ url = "{URL}", hash = "sha256:{HASH}" }}]
 {NEIGHBOUR}"""
@@ -25,6 +27,8 @@ PROJECT = f'[tool.uv.sources]\nlamp = {{ url = "{URL}" }}'
 SCRIPT = f'# /// script\n# dependencies = ["lamp @ {URL}"]\n# ///\n'
 TABLE = f'hashes = {{ sha256 = "{HASH}" }}'
 OWN_TABLE = f'[packages.wheels.hashes]\nsha256 = "{HASH}"'
+LAMP = '[[package]]\nname = "lamp"\n'
+PYLOCK_LAMP = '[[packages]]\nname = "lamp"\n'
 PYLOCK = "pip install -r pylock.toml"
 CASES: dict[str, tuple[str, dict[str, str], NamedFile | None]] = {
     "argument": (f"pip install {URL}", {}, UNHASHED),
@@ -39,6 +43,13 @@ CASES: dict[str, tuple[str, dict[str, str], NamedFile | None]] = {
         {"a.txt": f"{URL} --hash=sha256:{HASH} --hash=sha256:{OTHER}"},
         UNHASHED,
     ),
+    "comment": ("pip install -r a.txt", {"a.txt": f"desk  # lamp @ {URL}"}, None),
+    "quoted hash": ("pip install -r a.txt", {"a.txt": f"{URL} --hash='sha256:{HASH}'"}, HASHED),
+    "other lock of pdm": (
+        "pdm sync -L a.lock",
+        {"a.lock": f'{LAMP}url = "{URL}"\n{FILES}'},
+        HASHED,
+    ),
     "project": ("uv sync", {"pyproject.toml": PROJECT}, UNHASHED),
     "project by path": ("pip install .[test]", {"pyproject.toml": PROJECT}, UNHASHED),
     "script": ("uv run a.py", {"a.py": SCRIPT}, UNHASHED),
@@ -49,37 +60,41 @@ CASES: dict[str, tuple[str, dict[str, str], NamedFile | None]] = {
     "not installed": ("uv pip install x", {"pyproject.toml": PROJECT, "uv.lock": UV_LOCK}, None),
     "poetry.lock": (
         "poetry install",
-        {"poetry.lock": f'[[package]]\n{FILES}[package.source]\ntype = "url"\nurl = "{URL}"\n'},
+        {"poetry.lock": f'{LAMP}{FILES}[package.source]\ntype = "url"\nurl = "{URL}"\n'},
         HASHED,
     ),
     "pdm.lock": (
         "pdm sync",
-        {"pdm.lock": f'\ncontent_hash = "sha256:{OTHER}"\n[[package]]\nurl = "{URL}"\n{FILES}'},
+        {"pdm.lock": f'\ncontent_hash = "sha256:{OTHER}"\n{LAMP}url = "{URL}"\n{FILES}'},
         HASHED,
     ),
     "Pipfile.lock": (
         "pipenv sync",
-        {"Pipfile.lock": f'{{"lamp": {{"file": "{URL}", "hashes": ["sha256:{HASH}"]}}}}'},
+        {
+            "Pipfile.lock": json.dumps(
+                {"default": {"lamp": {"file": URL, "hashes": [f"sha256:{HASH}"]}}}
+            )
+        },
         HASHED,
     ),
     "pylock, archive": (
         PYLOCK,
-        {"pylock.toml": f'[[packages]]\narchive = {{ url = "{URL}", {TABLE} }}'},
+        {"pylock.toml": f'{PYLOCK_LAMP}archive = {{ url = "{URL}", {TABLE} }}'},
         HASHED,
     ),
     "pylock by uv": (
         PYLOCK,
-        {"pylock.toml": f'[[packages]]\n{{ url = "{URL}", size = 1, {TABLE} }}'},
+        {"pylock.toml": f'{PYLOCK_LAMP}wheels = [{{ url = "{URL}", size = 1, {TABLE} }}]'},
         OF_INDEX,
     ),
     "pylock by pip": (
         PYLOCK,
-        {"pylock.toml": f'[[packages]]\nurl = "{URL}"\n{OWN_TABLE}'},
+        {"pylock.toml": f'{PYLOCK_LAMP}[[packages.wheels]]\nurl = "{URL}"\n{OWN_TABLE}'},
         OF_INDEX,
     ),
     "pylock, hash of the next file": (
         PYLOCK,
-        {"pylock.toml": f'[[packages]]\n{{ url = "{URL}" }}, {{ hashes = {{ sha256 = "{OTHER}"'},
+        {"pylock.toml": f'{PYLOCK_LAMP}wheels = [{{ url = "{URL}" }}, {{ {TABLE} }}]'},
         None,
     ),
 }

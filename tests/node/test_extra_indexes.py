@@ -103,6 +103,24 @@ def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureInd
         project.run(*DPIP, "prefetch", "--check")
 
 
+@pytest.mark.process
+def test_a_pylock_with_single_quotes_installs_after_its_index_has_stopped(
+    project: Place, extra: FixtureIndex
+) -> None:
+    (project.folder / "pylock.toml").write_text(
+        "lock-version = '1.0'\ncreated-by = 'hand'\n"
+        f"[[packages]]\nname = 'demo'\nversion = '1.1+cpu'\nindex = '{extra.url}'\n"
+        f"[[packages.wheels]]\nhashes = {{sha256 = '{SPECIAL.sha256}'}}\n"
+        f"url = '{extra.origin}/packages/{SPECIAL.filename.replace('+', '%2B')}'\n"
+    )
+    sync = (str(programs.require("uv")), "pip", "sync", "--no-cache", "pylock.toml")
+    assert "not cached" not in project.run(*DPIP, "run", "--", *sync, "--target", "first")
+    extra.stop()
+    project.run(*DPIP, "run", "--", *sync, "--target", "second")
+    assert (project.folder / "second" / "demo-1.1+cpu.dist-info").is_dir()
+    assert any(Home(Path(os.environ["DPIP_HOME"])).lock_summaries.iterdir())
+
+
 def stored_wheels() -> list[str]:
     folder = Home(Path(os.environ["DPIP_HOME"])).whole_archives
     return sorted(path.name for path in folder.rglob("*.whl"))
@@ -207,7 +225,7 @@ def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> N
     (tmp_path / "outer.txt").write_text("-r inner.txt\n-r outer.txt\n# -i https://no.invalid\n")
     (tmp_path / "inner.txt").write_text("--extra-index-url https://inner.invalid/simple\nsix\n")
     (tmp_path / "uv.lock").write_text(
-        '[[package]]\nsource = { registry = "https://locked.invalid/cpu" }\n'
+        '[[package]]\nname = "a"\nsource = { registry = "https://locked.invalid/cpu" }\n'
         'wheels = [{ url = "https://files.invalid/a.whl" }]\n'
     )
     command = ["pip", "install", "-r", "outer.txt", "--index-url=https://known.invalid/simple"]

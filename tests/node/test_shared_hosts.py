@@ -124,7 +124,10 @@ def test_files_may_be_on_a_host_with_its_own_password(host: SharedHost) -> None:
         files.add("acme", archive)
         host.a.add("acme", archive)
         host.a.files_at = f"{files.origin}/packages"
-        Path("uv.lock").write_text(f'registry = "{host.of("a")}"\nurl = "{files.origin}/a.whl"\n')
+        Path("uv.lock").write_text(
+            f'[[package]]\nname = "acme"\nsource.registry = "{host.of("a")}"\n'
+            f'wheels = [{{ url = "{files.origin}/a.whl" }}]\n'
+        )
         Path("netrc").write_text("machine 127.0.0.1 login me password secret\n")
         succeed("download", "acme", "-i", host.of("a"), NETRC="netrc")
 

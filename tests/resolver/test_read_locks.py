@@ -7,12 +7,20 @@ import json
 import pytest
 
 from dpip.resolver.formats import read_locks
-from dpip.resolver.formats.lock_summary import is_lock
-from dpip.resolver.formats.read_locks import BadLockFile, Lock, LockedPackage
+from dpip.resolver.formats.lock_names import is_lock
+from dpip.resolver.formats.lock_parser import (
+    BadLockFile,
+    LockedFile,
+    LockedPackage,
+    LockedRepository,
+    locked_packages,
+)
+from dpip.resolver.formats.read_locks import Lock
 from dpip.resolver.markers.environment import target
 
 LINUX, WINDOWS = target("3.12.4", "linux"), target("3.12.4", "windows")
 HASH = f"sha256:{'a' * 64}"
+WHEEL = LockedFile("web-3.0-py3-none-any.whl", "", "a" * 64)
 INDEX = "https://index.example/simple"
 
 UV = f"""
@@ -78,7 +86,8 @@ def test_uv_locks_what_the_projects_need_with_all_extras_and_groups() -> None:
     assert names(lock) == {"web 3.0", "speedups 1", "torch 2.0+cpu"}
     assert set(lock.folders) == {".", "packages/member"}
     by_name = {package.name: package for package in lock.packages}
-    assert by_name["web"] == LockedPackage("web", "3.0", (HASH,), INDEX)
+    web = by_name["web"]
+    assert (web.version, web.hashes, web.index, web.url) == ("3.0", (HASH,), INDEX, "")
     assert by_name["speedups"].url == "https://git.example/speedups?rev=1#2"
     assert by_name["torch"].index == "https://torch.example/cpu"
 
@@ -147,8 +156,13 @@ lock-version = "2.1"
     lock = read_locks.read("poetry.lock", text, LINUX)
     assert lock == Lock(
         (
-            LockedPackage("web", "3.0", (HASH,)),
-            LockedPackage("repository", "1", url="git@git.example:repository"),
+            LockedPackage("web", "3.0", (WHEEL,)),
+            LockedPackage(
+                "repository",
+                "1",
+                url="git@git.example:repository",
+                repository=LockedRepository("git@git.example:repository", ""),
+            ),
         ),
         ("../local",),
         (LockedPackage("winonly", "1"), LockedPackage("old", "1")),
@@ -177,7 +191,7 @@ marker = "sys_platform == 'win32'"
 """
     lock = read_locks.read("pdm.lock", text, LINUX)
     assert lock == Lock(
-        (LockedPackage("web", "3.0", (HASH,)),),
+        (LockedPackage("web", "3.0", (WHEEL,)),),
         (),
         (LockedPackage("winonly", "1"),),
         extras=frozenset({("web", "fast")}),
@@ -209,7 +223,7 @@ name = "local"
 directory = {{ path = "./local" }}
 """
     assert read_locks.read(name, text, LINUX) == Lock(
-        (LockedPackage("web", "3.0", (HASH,), INDEX), LockedPackage("checker", "1")), ("./local",)
+        (LockedPackage("web", "3.0", (WHEEL,), INDEX), LockedPackage("checker", "1")), ("./local",)
     )
 
 
@@ -226,7 +240,8 @@ def test_pipenv() -> None:
     }
     found = read_locks.read("Pipfile.lock", json.dumps(lock), LINUX)
     assert found == Lock(
-        (LockedPackage("web", "3.0", (HASH,)), LockedPackage("theme", "2")), (".",)
+        (LockedPackage("web", "3.0", (LockedFile("", "", "a" * 64),)), LockedPackage("theme", "2")),
+        (".",),
     )
 
 
@@ -248,3 +263,43 @@ def test_invalid_files_are_errors(name: str, text: str) -> None:
 
 def test_other_files_are_no_lock_files() -> None:
     assert not is_lock("Cargo.lock")
+
+
+GIT = "https://git.example/lamp"
+COMMIT = "c" * 40
+LAMP = '[[package]]\nname = "lamp"\n'
+FROM_GIT = {
+    "uv.lock": f'{LAMP}source.git = "{GIT}?subdirectory=a%2Fb&tag=v1#{COMMIT}"',
+    "pylock.toml": '[[packages]]\nname = "lamp"\n'
+    f'vcs = {{type = "git", url = "{GIT}", commit-id = "{COMMIT}", subdirectory = "a/b"}}',
+    "poetry.lock": f'{LAMP}[package.source]\ntype = "git"\nurl = "{GIT}"\nreference = "v1"\n'
+    f'resolved_reference = "{COMMIT}"\nsubdirectory = "a/b"',
+    "pdm.lock": f'{LAMP}git = "{GIT}"\nref = "v1"\nrevision = "{COMMIT}"\nsubdirectory = "a/b"',
+    "Pipfile.lock": json.dumps(
+        {"default": {"lamp": {"git": GIT, "ref": COMMIT, "subdirectory": "a/b"}}}
+    ),
+}
+
+
+@pytest.mark.parametrize("name", FROM_GIT)
+def test_a_git_source_is_the_same_in_every_format(name: str) -> None:
+    [package] = locked_packages(name, FROM_GIT[name])
+    assert package.repository == LockedRepository(GIT, COMMIT, "a/b")
+
+
+def test_a_file_keeps_its_url_and_gets_a_decoded_name() -> None:
+    url = "https://files.example/lamp-1%2Bcpu-py3-none-any.whl?key=a/b"
+    [package] = locked_packages("uv.lock", f'{LAMP}wheels = [{{url = "{url}", hash = "{HASH}"}}]')
+    assert package.files == (LockedFile("lamp-1+cpu-py3-none-any.whl", url, "a" * 64),)
+
+
+@pytest.mark.parametrize(("name", "key"), [("poetry.lock", "lamp"), ("pdm.lock", "lamp 1")])
+def test_old_formats_have_their_files_at_the_end(name: str, key: str) -> None:
+    text = f'{LAMP}version = "1"\n[metadata.files]\n"{key}" = [{{hash = "{HASH}"}}]'
+    assert locked_packages(name, text)[0].hashes == (HASH,)
+
+
+@pytest.mark.parametrize("part", ["a.", "'a' . ", r'"\".".'])
+def test_a_key_that_would_exhaust_the_parser_is_refused(part: str) -> None:
+    with pytest.raises(BadLockFile, match="more than 32 parts"):
+        locked_packages("uv.lock", f"{part * 500}a = 1")

@@ -1,12 +1,18 @@
-"""Cache directory: its default path, and atomic writes into it.
+"""Cache directory: its default path, atomic writes into it, and a small cache of records.
 
 It imports very little, because repeated commands must start fast.
 """
 
+import marshal
 import os
 import sys
+from zlib import crc32
 
 from dpip.base.system import files
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 SCHEMA = 2
 FILE_NAME = f"resolve-{SCHEMA}.sqlite"
@@ -39,10 +45,10 @@ def is_fresh(until: float, now: float) -> bool:
 def state(path: str) -> str:
     """Return a fingerprint of a file that changes when it is rewritten; "" if it is missing."""
     try:
-        found = os.stat(path)
+        status = os.stat(path)
     except (OSError, ValueError):
         return ""
-    return f"{found.st_mtime_ns} {found.st_size} {found.st_ino}"
+    return f"{status.st_mtime_ns} {status.st_size} {status.st_ino}"
 
 
 def replace(path: str, body: bytes, mode: int = 0o666) -> None:
@@ -57,3 +63,42 @@ def replace(path: str, body: bytes, mode: int = 0o666) -> None:
         if os.path.exists(temporary):
             os.unlink(temporary)
         raise
+
+
+class RecordCache:
+    """A folder of at most `max_files` records, each a tuple of built-in values.
+
+    A key decides which file its record gets, and replaces whatever was there. So the folder needs
+    no lock and no cleanup. A file has a checksum, and then the key and the record in the format of
+    `marshal`, which is fast to import and to read.
+    """
+
+    def __init__(self, folder: str, max_files: int) -> None:
+        self._folder = folder
+        self._max_files = max_files
+
+    def get(self, key: str) -> "tuple[Any, ...] | None":
+        """Return the record for a key; None if it is missing or damaged."""
+        try:
+            with open(self._path(key), "rb") as file:
+                checksum = file.read(8)
+                data = file.read()
+            if checksum != b"%08x" % crc32(data):
+                return None
+            stored_key, *record = marshal.loads(data)
+        except (OSError, EOFError, ValueError):
+            return None
+        return tuple(record) if stored_key == key else None
+
+    def put(self, key: str, record: "tuple[Any, ...]", *, private: bool = False) -> None:
+        """Store a record, with `private` for this user alone. Errors of the disk are ignored."""
+        data = marshal.dumps((key, *record))
+        try:
+            os.makedirs(self._folder, 0o700 if private else 0o777, exist_ok=True)
+            replace(self._path(key), b"%08x" % crc32(data) + data, 0o600 if private else 0o666)
+        except OSError:
+            return
+
+    def _path(self, key: str) -> str:
+        number = crc32(key.encode("utf-8", "surrogateescape")) % self._max_files
+        return os.path.join(self._folder, f"{number:03x}")

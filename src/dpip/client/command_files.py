@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.client.lock_files import LockSummary, LockText, summary_of
 from dpip.client.processes import package_tool
 from dpip.resolver.project_files import (
     ProjectFiles,
@@ -20,7 +21,9 @@ from dpip.resolver.project_files import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.resolver import UserRequirement
 
 MAX_FILES = 64
 _LONG_OPTION = r"--(?:(?:with-)?requirem[\w-]*|(?:build-)?constr\w*|overrides?|script)"
@@ -40,9 +43,10 @@ class CommandFiles:
 
     def __init__(self) -> None:
         self.texts: list[str] = []
-        """Those of lock files, and of requirements files with all that they include."""
-        self.locks: list[str] = []
-        """Those of the lock files alone."""
+        """The contents of requirements files, and of all files that they include."""
+        self.requirements: list[UserRequirement] = []
+        """The requirements and constraints in those files."""
+        self.locks: list[LockText] = []
         self.index_urls: list[str] = []
         """The indexes in requirements files, which are asked for all names."""
         self.find_links: list[str] = []
@@ -51,10 +55,22 @@ class CommandFiles:
 
 
 class ToolCommand:
-    """A command line, with the folder and the variables with which it is about to run."""
+    """A command line, with the folder and the variables with which it is about to run.
 
-    def __init__(self, words: Sequence[str], folder: Path, environ: Mapping[str, str]) -> None:
-        self.words, self.folder, self.environ = words, folder, environ
+    `lock_cache` is the folder for the summaries of its lock files; with None they are not stored.
+    """
+
+    def __init__(
+        self,
+        words: Sequence[str],
+        folder: Path,
+        environ: Mapping[str, str],
+        lock_cache: Path | None = None,
+    ) -> None:
+        self.words = words
+        self.folder = folder
+        self.environ = environ
+        self._lock_cache = lock_cache
         self.program = Path(words[0]).stem if words else ""
         self.tool = package_tool(words)
         self.project = _project_folder(words, folder)
@@ -76,10 +92,23 @@ class ToolCommand:
                 documents[path] = script_metadata(read_text(path), path.name)
         return documents
 
+    def summaries(self, locks: Iterable[LockText]) -> list[LockSummary]:
+        """Return what some lock files contain. Missing ones, whose text is empty, are skipped."""
+        return [summary_of(lock, self._lock_cache) for lock in locks if lock.text]
+
+    def uv_lock(self) -> LockText:
+        """Return the uv.lock of its project or workspace; the text is empty if there is none."""
+        return LockText("uv.lock", self.project_text("uv.lock"))
+
     def project_text(self, name: str) -> str:
         """Return the text of the nearest file of a name in or above its project, or ""."""
         paths = (parent / name for parent in (self.project, *self.project.parents))
         return next(map(read_text, filter(os.path.isfile, paths)), "")
+
+
+def valid_hashes(requirement: UserRequirement) -> list[str]:
+    """Return the SHA-256 hashes of a requirement that are well-formed, and so fit for a header."""
+    return [each for each in requirement.sha256_hashes if re.fullmatch("[0-9a-f]{64}", each)]
 
 
 def read_text(path: Path) -> str:
@@ -106,34 +135,38 @@ def _project_folder(command: Sequence[str], folder: Path) -> Path:
 
 def project_folders(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[Path]:
     """Return `folder`, and all to which options or variables may send a command's uv."""
-    found = [folder]
+    folders = [folder]
     for option, *variables in (
         ("--directory", "UV_WORKING_DIR", "UV_WORKING_DIRECTORY"),
         ("--project", "UV_PROJECT"),
     ):
         names = (*option_values(command, option, *variables), *map(environ.get, variables))
-        found += [Path(os.path.normpath(base / name)) for base in found for name in names if name]
-    return list(dict.fromkeys(found))
+        folders += [
+            Path(os.path.normpath(base / name)) for base in folders for name in names if name
+        ]
+    return list(dict.fromkeys(folders))
 
 
 def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandFiles:
     """Read the files of a command. The tool reports those that are invalid, so this does not."""
-    found = CommandFiles()
+    contents = CommandFiles()
     folders = dict.fromkeys((folder, _project_folder(command, folder)))
     paths = dict.fromkeys(each / name for name in _names(command, environ) for each in folders)
     # Whatever is read from a pipe or from standard input would be missing for the tool.
     regular = [path for path in paths if os.path.isfile(path) and not _is_device(path)]  # noqa: PTH113
+    pdm_locks = {Path(name).name for name in option_values(command, "-L", "--lockfile")}
     for path in regular[:MAX_FILES]:
         files = ProjectFiles()
         with suppress(UsageError):
             if format_of(path.name):
-                found.locks.append(files.text(path))
+                contents.locks.append(LockText(path.name, files.text(path)))
+            elif path.suffix == ".lock" and path.name in pdm_locks:
+                contents.locks.append(LockText("pdm.lock", files.text(path)))
             elif path.suffix == ".py":
-                found.scripts.append(path)
+                contents.scripts.append(path)
             elif path.suffix != ".toml":
-                _add_options(found, path, files, folder, environ)
-        found.texts += files.texts.values()
-    return found
+                _add_requirements(contents, path, files, folder, environ)
+    return contents
 
 
 def _is_device(path: Path) -> bool:
@@ -154,14 +187,20 @@ def _names(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[str]:
     yield from (name for variable in _VARIABLES for name in environ.get(variable, "").split())
 
 
-def _add_options(
-    found: CommandFiles, path: Path, files: ProjectFiles, folder: Path, environ: Mapping[str, str]
+def _add_requirements(
+    contents: CommandFiles,
+    path: Path,
+    files: ProjectFiles,
+    folder: Path,
+    environ: Mapping[str, str],
 ) -> None:
     # Imported on demand: it takes 50 ms, and most commands name no such file.
     from dpip.resolver.formats.requirements_txt import RequirementsReader
 
     reader = RequirementsReader(files.includes(), str(folder), environ, keep_going=True)
     inputs = reader.read(str(path))
-    found.index_urls += [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]
-    found.find_links += inputs.find_links
-    found.trusted_hosts += inputs.trusted_hosts
+    contents.texts += files.texts.values()
+    contents.requirements += [*inputs.requirements, *inputs.constraints]
+    contents.index_urls += [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]
+    contents.find_links += inputs.find_links
+    contents.trusted_hosts += inputs.trusted_hosts

@@ -3,23 +3,20 @@
 pip looks such a file up on the page of its project. The proxy adds the hashes to that request, so
 that the node can put the file back if the index has deleted it (`node/deleted_files.py`).
 
-The texts are searched, not parsed, and only at the first request: a tool with nothing to do makes
-none. A project that is missed merely gets the page as its index has it.
+The hashes are collected at the first request, because a tool with nothing to do makes none.
 """
 
 from __future__ import annotations
 
-import re
 import threading
 from typing import TYPE_CHECKING
 
-from dpip.client.command_files import ToolCommand, read_files
+from dpip.client.command_files import ToolCommand, read_files, valid_hashes
 from dpip.client.named_files import lock_texts
-from dpip.resolver.project_files import hashes_in
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
     Pins = Iterable[tuple[str, Iterable[str]]]
     """Names of projects, each with some SHA-256 hashes."""
@@ -52,27 +49,18 @@ def pins_of_command(command: ToolCommand) -> Pins:
     """Yield the pins in the requirements and the lock files of a command."""
     # Not `command.files`: the command is running, and a script may have written them meanwhile.
     files = read_files(command.words, command.folder, command.environ)
-    locks = lock_texts(command, files)
-    for text in locks:
-        yield from _in_lock(text)
-    for text in files.texts:
-        if text not in locks:
-            yield from _in_requirements(text)
+    # The indexes in a Pipfile.lock are not known here, so `are_public` says nothing of its hashes.
+    locks = [lock for lock in lock_texts(command, files) if lock.filename != "Pipfile.lock"]
+    for summary in command.summaries(locks):
+        yield from summary.index_hashes.items()
+    for given in files.requirements:
+        if given.requirement.specifier.startswith("=="):
+            yield given.requirement.name, valid_hashes(given)
 
 
-def _in_lock(text: str) -> Iterator[tuple[str, set[str]]]:
-    """Yield the packages from an index in uv.lock, pylock.toml, poetry.lock or pdm.lock."""
-    for package in re.split(r"\[\[packages?\]\]", text)[1:]:
-        name = re.search(r'\nname = "([\w.-]+)"', package)
-        # How each format says that a package is a file or a URL, and so on no page.
-        direct = (
-            r'\n(?:source = \{ (?!registry)|archive =|\[packages\.archive|type = "(?:url|file))'
-        )
-        if name and not re.search(direct, package):
-            yield name[1], hashes_in(package)
-
-
-def _in_requirements(text: str) -> Iterator[tuple[str, set[str]]]:
-    for line in re.sub(r"\\\r?\n", " ", text).splitlines():
-        if pinned := re.match(r"\s*([\w.-]+)\s*(?:\[[^\]]*\]\s*)?==", line):
-            yield pinned[1], hashes_in(line.partition(" #")[0])
+def hashes_in_files(command: ToolCommand) -> set[str]:
+    """Return every SHA-256 in the requirements files and lock files that a command names."""
+    hashes = set[str]().union(*map(valid_hashes, command.files.requirements))
+    for summary in command.summaries(command.files.locks):
+        hashes.update(*summary.hashes.values())
+    return hashes

@@ -5,11 +5,11 @@ URL. The proxy adds it to the tool's request, so that the node can find the file
 need not read the page of its project (`node/relay/files.py`). It also says which URLs are *direct*:
 they are requirements themselves, and no index speaks for them (`node/relay/direct_urls.py`).
 
-The texts are searched, not parsed: this runs before every install, and a lock file may have
-megabytes. So each pattern for those begins with a literal, and none is compiled before it is used.
-A file that is missed is merely found by its page, or left to its host.
+Lock files and requirements files are parsed. Arguments, projects and scripts are only searched for
+URLs, because these can be anywhere in them, as in `sh -c "pip install URL"`. A file that is missed
+there is merely found by its page, or left to its host.
 
-The texts may be a stranger's. A pattern that reads far ahead therefore matches even if it finds
+Those texts may be a stranger's. A pattern that reads far ahead therefore matches even if it finds
 nothing there, with an empty group: otherwise it would read the same text again from the next start.
 """
 
@@ -22,29 +22,10 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from dpip.base.http.urls import index_root, origin, without_credentials
-from dpip.client.command_files import CommandFiles, ToolCommand, read_text
-from dpip.resolver.project_files import hashes_in
+from dpip.client.command_files import CommandFiles, ToolCommand, read_text, valid_hashes
+from dpip.client.lock_files import LockText
 
 MAX_LINK_PAGES = 32
-_QUOTED = r'"(https?://[^"]+)"'
-_HASH = r"([0-9a-f]{64})"
-_IN_LOCK = rf'url = {_QUOTED},\s*hash = "sha256:{_HASH}"'
-"""An entry of uv.lock, or of pdm.lock with static URLs."""
-_IN_PYLOCK = (
-    rf"url = {_QUOTED}[^{{}}\[]*+"
-    rf'(?:(?:\{{|\[packages\.\w+\.hashes\])[^{{}}\[]*?sha256 = "{_HASH}")?'
-)
-"""uv writes the hashes of a file into an inline table, pip into one of their own."""
-_DIRECT_IN_LOCK = {
-    "source = { url": rf"source = \{{ url = {_QUOTED}",  # uv.lock
-    "archive = {": rf"archive = \{{ ?url = {_QUOTED}",  # pylock.toml by uv
-    "[packages.archive]": rf"\[packages\.archive\]\s*url = {_QUOTED}",  # pylock.toml by pip
-    'type = "url"': rf'type = "url"\s*url = {_QUOTED}',  # poetry.lock
-}
-"""Patterns by how they begin. Looking for that is quicker than compiling them."""
-_DIRECT_IN_PDM_LOCK = {"\nurl = ": rf"\nurl = {_QUOTED}"}
-_DIRECT_IN_PIPFILE_LOCK = rf'"file": {_QUOTED}([^{{}}]*)'
-
 _ARCHIVE = r"\.(?:whl|zip|tar|tar\.gz|tgz|tar\.bz2|tar\.xz)"
 _PLAIN_URL = r"""https?://[^\s"'#?;]+"""
 _ARCHIVE_URL = rf"""{_PLAIN_URL}{_ARCHIVE}(?:[?#][^\s"']*)?(?![\w./-])"""
@@ -151,31 +132,37 @@ def as_requested(url: str) -> str:
 
 def named_files(command: ToolCommand) -> NamedFiles:
     """Return the files in a command's arguments, requirements, scripts, project and lock files."""
-    found, files = NamedFiles(), command.files
-    locks = lock_texts(command, files)
+    named = NamedFiles()
+    files = command.files
     # A command that renews its lock file wants to see what is at a URL now.
     if _RENEWS_LOCK.isdisjoint(word.partition("=")[0] for word in command.words):
-        for text in locks:
-            _add_lock(found, text)
+        for lock in command.summaries(lock_texts(command, files)):
+            named.add_locked(lock.files)
+            for url, hashes in lock.archives:
+                _add_direct(named, [url], set(hashes))
     scripts = (
         each for path in files.scripts for each in re.findall(_SCRIPT_METADATA, read_text(path))
     )
     for text in (*_projects(command), *scripts):
         for url in _urls_in(text):
             # The lock file has the hashes that its project leaves out.
-            if found.get(url) is None:
-                found.add_direct(url)
-    for text in (*command.words, *(text for text in files.texts if text not in locks)):
-        _add_requirements(found, text, command.environ)
-    return found
+            if named.get(url) is None:
+                named.add_direct(url)
+    for argument in command.words:
+        _add_argument(named, argument, command.environ)
+    for given in files.requirements:
+        if given.requirement.url:
+            _add_direct(named, [given.requirement.url], set(valid_hashes(given)))
+    return named
 
 
-def lock_texts(command: ToolCommand, files: CommandFiles) -> list[str]:
+def lock_texts(command: ToolCommand, files: CommandFiles) -> list[LockText]:
     """Return the lock files of a command: those it names, and those of its scripts and project."""
-    locks = [*files.locks, *(read_text(Path(f"{path}.lock")) for path in files.scripts)]
+    of_scripts = [Path(f"{script}.lock") for script in files.scripts]
+    locks = [*files.locks, *(LockText(path.name, read_text(path)) for path in of_scripts)]
     if _may_read_project(command):
-        locks.append(command.project_text("uv.lock"))
-    return [text for text in locks if text]
+        locks.append(command.uv_lock())
+    return locks
 
 
 def _may_read_project(command: ToolCommand) -> bool:
@@ -202,29 +189,17 @@ def _projects(command: ToolCommand) -> Iterator[str]:
             yield read_text(command.folder / word.partition("[")[0] / "pyproject.toml")
 
 
-def _add_lock(found: NamedFiles, text: str) -> None:
-    entries = re.findall(_IN_PYLOCK if "[[packages]]" in text else _IN_LOCK, text)
-    found.add_locked([(url, sha256) for url, sha256 in entries if sha256])
-    is_of_pdm = "\ncontent_hash = " in text
-    for start, pattern in (_DIRECT_IN_PDM_LOCK if is_of_pdm else _DIRECT_IN_LOCK).items():
-        for package in text.split("[[package") if start in text else ():
-            if urls := re.findall(pattern, package):
-                _add_direct(found, urls, hashes_in(package))
-    for url, fields in re.findall(_DIRECT_IN_PIPFILE_LOCK, text) if '"file": ' in text else ():
-        _add_direct(found, [url], hashes_in(fields))
-
-
-def _add_requirements(found: NamedFiles, text: str, environ: Mapping[str, str]) -> None:
+def _add_argument(named: NamedFiles, text: str, environ: Mapping[str, str]) -> None:
     for written in text.replace("\\\n", " ").splitlines() if "://" in text else ():
         line = re.sub(_VARIABLE, lambda name: environ.get(name[1], name[0]), written)
-        _add_direct(found, _urls_in(line), set(re.findall(_HASH_OPTION, line)))
+        _add_direct(named, _urls_in(line), set(re.findall(_HASH_OPTION, line)))
 
 
-def _add_direct(found: NamedFiles, urls: Iterable[str], hashes: set[str]) -> None:
+def _add_direct(named: NamedFiles, urls: Iterable[str], hashes: set[str]) -> None:
     # If several hashes are allowed, only the host of a file knows which it has.
     sha256 = next(iter(hashes)) if len(hashes) == 1 else ""
     for url in urls:
-        found.add_direct(url, sha256)
+        named.add_direct(url, sha256)
 
 
 def _urls_in(text: str) -> list[str]:

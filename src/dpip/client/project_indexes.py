@@ -15,7 +15,7 @@ from dpip.base.system.places import pdm_configuration, uv_configuration
 from dpip.client.command_files import ToolCommand, read_text
 from dpip.client.processes import may_start
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
-from dpip.resolver.project_files import TABLES, TomlDocument, declared_indexes, indexes_in, login_of
+from dpip.resolver.project_files import TABLES, TomlDocument, declared_indexes, login_of
 
 MAX_INDEXES = 32
 PROXIED_INDEX = "dpip-public"
@@ -127,8 +127,8 @@ def _configured(command: ToolCommand) -> Iterator[NamedIndex]:
     yield from (NamedIndex(url, for_all_names=True) for url in command.files.index_urls)
     for script in command.scripts().values():
         yield from _in_script(script)
-    for text in filter(None, (*command.files.locks, command.project_text("uv.lock"))):
-        yield from (NamedIndex(url, file_origin=origin) for url, origin in indexes_in(text))
+    for lock in command.summaries([*command.files.locks, command.uv_lock()]):
+        yield from (NamedIndex(url, file_origin=origin) for url, origin in lock.indexes)
 
 
 def _in_script(document: TomlDocument) -> Iterator[NamedIndex]:

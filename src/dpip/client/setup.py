@@ -42,6 +42,8 @@ from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.system.places import environment_program, poetry_folder, uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.client import shell_files
+from dpip.client.command_files import read_text
+from dpip.client.lock_files import LockText, packages_in
 from dpip.client.plain_tools import (
     FIRST_UV,
     FIRST_UV_TEXT,
@@ -57,7 +59,7 @@ from dpip.client.plain_tools import (
     proxy_problem,
     proxy_variable,
 )
-from dpip.client.project_indexes import PROXIED_INDEX, read_toml, rows, uv_documents
+from dpip.client.project_indexes import PROXIED_INDEX, read_toml, uv_documents
 from dpip.client.target_environment import is_ours
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.settings import PUBLIC_HOSTS
@@ -313,8 +315,8 @@ def _uv_version(program: str) -> tuple[int, ...] | None:
 
 def project_uvs(folder: Path) -> list[UvProgram]:
     """Return each version of uv that a project has in its `.venv` or its lock file, as for tox."""
-    locked = rows(read_toml(folder / "uv.lock"), "package")
-    versions = (str(row.get("version")) for row in locked if row.get("name") == "uv")
+    locked = packages_in(LockText("uv.lock", read_text(folder / "uv.lock")))
+    versions = (package.version for package in locked if package.name == "uv")
     found = dict.fromkeys(map(_version_in, versions), "uv.lock")
     for place in _SITE_PACKAGES:
         for each in folder.glob(f".venv/{place}/uv-*.dist-info"):

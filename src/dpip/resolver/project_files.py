@@ -1,11 +1,11 @@
 """A quick look at the files of a project. Part of the resolver's interface.
 
-Before a package tool starts, dpip must know which indexes its files name, and which hashes its lock
-files have. Each install waits for that. So nothing here parses a requirement, or imports the solver
+Before a package tool starts, dpip must know which indexes its files name, and which of them are
+lock files. Each install waits for that. So nothing here parses a requirement, or imports the solver
 or `packaging`; `inputs.py` has the readers that do.
 """
 
-from dpip.resolver.formats.lock_summary import format_of, hashes_in, indexes_in, is_lock
+from dpip.resolver.formats.lock_names import format_of, is_lock
 from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
 from dpip.resolver.project.files import ProjectFiles, decode, repository_of
 from dpip.resolver.project.indexes import TABLES, declared_indexes, login_of
@@ -17,8 +17,6 @@ __all__ = [
     "declared_indexes",
     "decode",
     "format_of",
-    "hashes_in",
-    "indexes_in",
     "is_lock",
     "login_of",
     "repository_of",

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.resolver.fetch.page_parser import FileRow
-    from dpip.resolver.formats.read_locks import LockedPackage
+    from dpip.resolver.formats.lock_parser import LockedPackage
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import (
         CandidateFile,

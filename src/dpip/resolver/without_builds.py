@@ -23,7 +23,7 @@ from packaging.specifiers import SpecifierSet
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
-from dpip.resolver.formats.read_locks import LockedPackage
+from dpip.resolver.formats.lock_parser import LockedPackage
 from dpip.resolver.formats.read_locks import read as read_lock
 from dpip.resolver.locations import file_url, is_web_url, without_password
 from dpip.resolver.markers import algebra

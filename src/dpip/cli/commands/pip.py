@@ -274,7 +274,7 @@ def environment_through_node(
 
     loaded = settings.load(for_node=True)
     own = as_activated(words[0], {**os.environ, **variables})
-    command = ToolCommand(words, Path.cwd(), own)
+    command = ToolCommand(words, Path.cwd(), own, Home(loaded.home.absolute()).lock_summaries)
     try:
         connections = tool_settings(command)
         _check_bypasses(command, connections, loaded)

@@ -19,6 +19,7 @@ import platformdirs
 from dpip.base.http.pip_config import settings_on
 from dpip.base.system.programs import find_program
 from dpip.client.command_files import option_values, read_files
+from dpip.client.lock_files import packages_in
 from dpip.client.project_indexes import table
 from dpip.client.tool_settings import settings_of_uv
 from dpip.features.guard.copies import archive_copy, beginning, installed_copy
@@ -100,7 +101,9 @@ def reused_environments(
     words = {Path(word).stem for word in _words([*command, first_line])}
     if "uvx" not in words and not {"uv", "run"} <= words:
         return set()
-    texts = [*command[1:], *read_files(command, Path.cwd(), environ).texts]
+    files = read_files(command, Path.cwd(), environ)
+    locked = [package.name for lock in files.locks for package in packages_in(lock)]
+    texts = [*command[1:], *files.texts, *locked]
     words = set(re.findall(r"\w[\w.-]*", " ".join(texts)))
     words |= {re.sub(r"\W+", "-", Path(word).stem) for word in command if os.path.isfile(word)}  # noqa: PTH113
     names = {project_from_filename(word) or normalize(word.removesuffix(".py")) for word in words}

@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.client import control
+from dpip.client.locked_hashes import hashes_in_files
 from dpip.client.processes import may_start
 from dpip.client.uv_caches import caches_of_command, remember_caches
 from dpip.features.guard import environments
 from dpip.ipc.admin import Admin
-from dpip.resolver.project_files import hashes_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -110,7 +110,7 @@ def _with_locked_files(run: ToolRun) -> Iterator[None]:
         control.admin(home).post("set_locked_hashes", pid=pid, hashes=list(locked))
 
     may_have_cooldown = run.settings.cooldown or run.settings.team
-    if hashes := may_have_cooldown and set[str]().union(*map(hashes_in, run.command.files.texts)):
+    if hashes := may_have_cooldown and hashes_in_files(run.command):
         run.link.on_restart = partial(allow, hashes)
         allow(hashes)
     try:

@@ -1,7 +1,6 @@
 """Cache of `dpip resolve` by command line: a repeated one costs a read of one small file.
 
-A directory beside the facts store has one file for each command line. It has a checksum, and then
-the key and the arguments of `store`, in the format of `marshal`, which needs no import. The key
+A `RecordCache` beside the facts store has the arguments of `store` for each command line. The key
 consists of the arguments, relevant variables, this Python and the user's, and this machine.
 
 A result is valid until it expires or one of its input files changes. Everything else is left to
@@ -9,20 +8,17 @@ A result is valid until it expires or one of its input files changes. Everything
 argparse, `pathlib` and `sqlite3`: starting Python takes 10 ms, each of those another 3 to 8.
 """
 
-import marshal
 import os
 import sys
 import time
-from zlib import crc32
 
 from dpip import __version__
-from dpip.base.cache_directory import default_directory, is_fresh, replace, state
+from dpip.base.cache_directory import RecordCache, default_directory, is_fresh, state
 from dpip.cli.streams import print_summary
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from typing import Any
 
 FOLDER = "commands"
 FILES = 4096
@@ -39,10 +35,10 @@ _SECRETS = frozenset({"DPIP_CLUSTER_SECRET"})
 def print_cached(argv: "Sequence[str]") -> bool:
     """Print the cached result for the arguments of `dpip resolve`; False if there is none."""
     key, directory = _key(argv), _facts_directory(argv)
-    found = _read(_path(directory, key)) if key and directory else None
-    if found is None or found[0] != key:
+    record = _records(directory).get(key) if key and directory else None
+    if record is None:
         return False
-    _, output, quiet, texts, states, expires_at, warnings, body, summary, kept_pins = found
+    output, quiet, texts, states, expires_at, warnings, body, summary, kept_pins = record
     if not is_fresh(expires_at, time.time()):
         return False
     if any(state(path) != before for path, before in states.items()):
@@ -79,14 +75,8 @@ def store(
     key = _key(argv)
     if key is None:
         return
-    parts = key, output, quiet, texts, states, expires_at, warnings, body, summary, kept_pins
-    data = marshal.dumps(parts)
-    target = _path(directory, key)
-    try:
-        os.makedirs(os.path.dirname(target), exist_ok=True)
-        replace(target, b"%08x" % crc32(data) + data)
-    except OSError:
-        return
+    record = output, quiet, texts, states, expires_at, warnings, body, summary, kept_pins
+    _records(directory).put(key, record)
 
 
 def clear(directory: str) -> None:
@@ -148,19 +138,8 @@ def _facts_directory(argv: "Sequence[str]") -> str | None:
     return os.path.expanduser(directory) if directory else default_directory()
 
 
-def _path(directory: str, key: str) -> str:
-    number = crc32(key.encode("utf-8", "surrogateescape")) % FILES
-    return os.path.join(directory, FOLDER, f"{number:03x}")
-
-
-def _read(path: str) -> "Any":
-    """Return the parts of a cache file; None if it is missing or incomplete."""
-    try:
-        with open(path, "rb") as file:
-            checksum, data = file.read(8), file.read()
-        return marshal.loads(data) if checksum == b"%08x" % crc32(data) else None
-    except (OSError, EOFError, ValueError):
-        return None
+def _records(directory: str) -> RecordCache:
+    return RecordCache(os.path.join(directory, FOLDER), FILES)
 
 
 def _has_same_pins(output: str, body: str, *, had_pins: bool) -> bool:

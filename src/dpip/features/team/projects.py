@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.http.urls import index_root
 from dpip.base.invitation import Invitation
 from dpip.cli.additions import DoctorReport
+from dpip.client.command_files import read_text
+from dpip.client.lock_files import LockText, packages_in
 from dpip.client.project_indexes import project_indexes, read_toml, rows, table, uv_documents
 from dpip.client.team_login import login_url
 from dpip.simple.names import normalize
@@ -47,9 +49,9 @@ def problems_in(
     needed = sorted(name for name in _dependencies(pyproject) if routes.source_of(name) == TEAM)
     if needed and not is_named:
         yield f"no index is named for the team's {', '.join(needed)}: {_remedy(folder, team)}"
-    for package in rows(read_toml(folder / "uv.lock"), "package"):
-        name = str(package.get("name"))
-        index = str(table(package, "source").get("registry", ""))
+    for package in packages_in(LockText("uv.lock", read_text(folder / "uv.lock"))):
+        name = package.name
+        index = package.index
         if routes.source_of(name) == TEAM:
             if index and not _is_of_team(index, team):
                 yield f"uv.lock has the team's {name} from another index: run `uv lock` again"

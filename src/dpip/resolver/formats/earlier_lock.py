@@ -7,23 +7,22 @@ from __future__ import annotations
 
 import json
 import re
-import tomllib
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any
-from urllib.parse import unquote
 
 import msgspec
 from msgspec.structs import replace
 
+from dpip.base.errors import UsageError
 from dpip.resolver import names
+from dpip.resolver.formats.lock_parser import PylockPackage, parse_pylock
 from dpip.resolver.formats.lockfile import REVISION_COMMENT
-from dpip.resolver.locations import expand_variables, fragment, split_revision
+from dpip.resolver.formats.requirements_txt import logical_lines, requirement_in
+from dpip.resolver.locations import expand_variables, split_revision
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
-_NAME = r"(?P<name>[A-Za-z0-9][\w.-]*)(?:\[[^\]]*\])?"
-_PINNED = re.compile(rf"{_NAME}\s*={{2,3}}\s*(?P<version>[^\s;\\#,]+)")
-_DIRECT = re.compile(rf"(?:-e\s+)?(?:{_NAME}\s*@\s*)?(?P<url>[^\s#-].*?)(?:\s+;|\s+--|\s*$)")
 _COMMIT = re.compile("[0-9a-f]{40,64}")
 
 
@@ -56,11 +55,11 @@ class EarlierLock(msgspec.Struct, frozen=True):
 
     def versions(self) -> dict[str, tuple[str, ...]]:
         """Return the versions by project."""
-        found: dict[str, tuple[str, ...]] = {}
+        versions: dict[str, tuple[str, ...]] = {}
         for pin in self.pins:
             if pin.version:
-                found[pin.name] = (*found.get(pin.name, ()), pin.version)
-        return found
+                versions[pin.name] = (*versions.get(pin.name, ()), pin.version)
+        return versions
 
     def commits(self) -> tuple[tuple[str, str], ...]:
         """Return the URL and the commit of each package from a repository."""
@@ -72,9 +71,11 @@ def read(text: str, form: str, environ: Mapping[str, str]) -> EarlierLock:
     if form == "requirements" or not text.strip():
         pins = list(_of_requirements(text, environ))
     else:
-        load, pin_of = (json.loads, _of_json) if form == "json" else (tomllib.loads, _of_pylock)
         try:
-            pins = [pin_of(package, environ) for package in load(text)["packages"]]
+            if form == "json":
+                pins = [_of_json(package, environ) for package in json.loads(text)["packages"]]
+            else:
+                pins = [_of_pylock(package, environ) for package in _pylock_packages(text)]
         except (KeyError, TypeError, AttributeError, RecursionError):
             raise ValueError("it has no list of packages") from None
     return EarlierLock(tuple(map(_normalized, pins)))
@@ -91,19 +92,29 @@ def _normalized(pin: EarlierPin) -> EarlierPin:
 
 
 def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierPin]:
-    # A requirement, and the indented comments below it.
-    for block in re.split(r"\n(?![ \t]+#)", re.sub(r"\\\r?\n", " ", text)):
-        line = re.split(r"\s#", block)[0].strip()
-        marker = line.partition(" ;")[2].partition(" --")[0].strip()
-        files = tuple(("", digest) for digest in re.findall(r"--hash[=\s]+sha256:(\w+)", line))
-        pin = EarlierPin("", marker=marker, files=files, has_hashes="--hash" in line)
-        if found := _PINNED.match(line):
-            yield replace(pin, name=found["name"], version=found["version"])
-        elif found := _DIRECT.match(line):
-            url = expand_variables(found["url"], environ)
-            name = found["name"] or fragment(url).get("egg", "").partition("[")[0]
+    lines = text.splitlines()
+    for (number, line), (following, _) in pairwise([*logical_lines(text), (len(lines) + 1, "")]):
+        try:
+            given = requirement_in(line, environ)
+        except UsageError:
+            if line[0].isalnum() and ("==" in line or "--hash" in line):
+                # Ignoring it would change its version, or drop its hashes, in silence.
+                raise ValueError(f"line {number} is no valid requirement") from None
+            continue
+        if given is None:
+            continue
+        wanted = given.requirement
+        files = tuple(("", digest) for digest in given.sha256_hashes)
+        pin = EarlierPin(
+            wanted.name, marker=wanted.marker, files=files, has_hashes=bool(given.hashes)
+        )
+        if wanted.url:
+            # The revision that was asked for is in a comment below the requirement.
+            block = "\n".join(lines[number - 1 : following - 1])
             revision = block.partition(REVISION_COMMENT)[2].partition("\n")[0].strip()
-            yield _with_commit(replace(pin, name=name, url=url), revision)
+            yield _with_commit(replace(pin, url=expand_variables(given.written, environ)), revision)
+        elif wanted.specifier.startswith("=="):
+            yield replace(pin, version=wanted.specifier.partition(",")[0].lstrip("= "))
 
 
 def _of_json(package: Any, environ: Mapping[str, str]) -> EarlierPin:
@@ -112,37 +123,39 @@ def _of_json(package: Any, environ: Mapping[str, str]) -> EarlierPin:
         for file in package.get("files", [package])
     )
     url = expand_variables(package["url"], environ) if package.get("direct") else ""
-    return _with_commit(replace(_of_package(package), files=files, url=url), "")
-
-
-def _of_pylock(package: Any, environ: Mapping[str, str]) -> EarlierPin:
-    pin = _of_package(package)
-    if vcs := package.get("vcs"):
-        repository = split_revision(expand_variables(_location(vcs), environ))[0]
-        inside = f"#subdirectory={vcs['subdirectory']}" if "subdirectory" in vcs else ""
-        url = f"git+{repository}@{vcs.get('commit-id')}{inside}"
-        return _with_commit(replace(pin, url=url), str(vcs.get("requested-revision", "")))
-    archive = package.get("archive")
-    tables = [*filter(None, [archive, package.get("sdist"), *package.get("wheels", ())])]
-    files = tuple(
-        # uv leaves out a name that is the end of the URL.
-        (
-            str(file.get("name") or unquote(_location(file).rpartition("/")[2])),
-            str(file.get("hashes", {}).get("sha256", "")),
-        )
-        for file in tables
+    pin = EarlierPin(
+        name=str(package["name"]),
+        version=str(package.get("version", "")),
+        marker=str(package.get("marker", "")),
+        files=files,
+        url=url,
     )
-    url = expand_variables(_location(archive), environ) if archive else ""
-    return replace(pin, files=files, url=url, has_hashes=any(x.get("hashes") for x in tables))
+    return _with_commit(pin, "")
 
 
-def _of_package(package: Any) -> EarlierPin:
-    version, marker = package.get("version", ""), package.get("marker", "")
-    return EarlierPin(str(package["name"]), str(version), str(marker))
+def _pylock_packages(text: str) -> list[PylockPackage]:
+    lock = parse_pylock(text)
+    if not (lock.packages or lock.lock_version):
+        # It is another file, such as a pyproject.toml, and must not be overwritten.
+        raise ValueError("it has no list of packages")
+    return lock.packages
 
 
-def _location(table: Any) -> str:
-    return str(table.get("url") or table.get("path", ""))
+def _of_pylock(package: PylockPackage, environ: Mapping[str, str]) -> EarlierPin:
+    pin = EarlierPin(package.name, package.version, package.marker)
+    if vcs := package.vcs:
+        repository = split_revision(expand_variables(vcs.url or vcs.path, environ))[0]
+        inside = f"#subdirectory={vcs.subdirectory}" if vcs.subdirectory else ""
+        url = f"git+{repository}@{vcs.commit_id}{inside}"
+        return _with_commit(replace(pin, url=url), vcs.requested_revision)
+    entries = package.file_entries()
+    return replace(
+        pin,
+        # A malformed hash is kept too, so that it is reported as one that no file has.
+        files=tuple((each.locked().filename, each.hashes.get("sha256", "")) for each in entries),
+        url=expand_variables(package.locked().archive, environ),
+        has_hashes=any(each.hashes for each in entries),
+    )
 
 
 def _with_commit(pin: EarlierPin, revision: str) -> EarlierPin:

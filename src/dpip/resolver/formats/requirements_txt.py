@@ -159,6 +159,18 @@ def parse_requirement(
     return _given(text.strip(), working_directory, {}, origin, editable=editable)
 
 
+def requirement_in(line: str, environ: Mapping[str, str]) -> UserRequirement | None:
+    """Parse one line of a requirements file; None if it has only options. Raises UsageError.
+
+    Args:
+        line: A line from `logical_lines`. A file that it includes is not read.
+        environ: The values for variables such as `${TOKEN}`.
+    """
+    name = "<line>"
+    reader = RequirementsReader(lambda location: line if location == name else "", ".", environ)
+    return next(iter(reader.read(name).requirements), None)
+
+
 class RequirementsReader(msgspec.Struct):
     """Adds requirements files to `inputs`.
 

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import path_of
 from dpip.resolver.formats import pyproject, requirements_txt
-from dpip.resolver.formats.lock_summary import is_lock
+from dpip.resolver.formats.lock_names import is_lock
 from dpip.resolver.formats.pyproject import PROJECT_FILE
 from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
 from dpip.resolver.formats.toml_document import BadProject, script_metadata

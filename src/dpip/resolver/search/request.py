@@ -33,6 +33,11 @@ class UserRequirement(msgspec.Struct, frozen=True):
     config_settings: tuple[str, ...] = ()
     """`KEY=VALUE`, for its build backend."""
 
+    @property
+    def sha256_hashes(self) -> list[str]:
+        """Those of the `hashes` that are SHA-256, without the name of the algorithm."""
+        return [each.removeprefix("sha256:") for each in self.hashes if each.startswith("sha256:")]
+
 
 class FormatControl(msgspec.Struct, frozen=True):
     """Allowed file kinds: pip's `--only-binary` and `--no-binary`."""

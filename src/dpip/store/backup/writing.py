@@ -58,6 +58,7 @@ LEFT_OUT = (
     Home.partial_uploads,
     Home.reserve,
     Home.bytecode,
+    Home.lock_summaries,
     Home.staging,
     Home.manifest,
 )

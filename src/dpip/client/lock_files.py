@@ -1,0 +1,104 @@
+"""What the proxy needs to know from the lock files of a command: indexes, URLs and hashes.
+
+This is needed before the tool starts, and parsing a large lock file takes much longer than a
+`uv sync` that has nothing to do. So the result is cached in the home, by the SHA-256 of the text.
+
+A lock file that is invalid or too large counts as empty: reporting it is the job of its tool.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from functools import lru_cache
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip import __version__
+from dpip.base.cache_directory import RecordCache
+from dpip.base.errors import UsageError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+    from dpip.resolver.formats.lock_parser import LockedPackage
+
+MAX_CACHED_LOCKS = 64
+_CACHE_FORMAT = 1
+"""Increase this if the same lock file gets another summary."""
+
+
+class LockText(NamedTuple):
+    """A lock file that is read but not parsed. `filename` decides its format."""
+
+    filename: str
+    text: str
+
+
+class LockSummary(NamedTuple):
+    """The contents of a lock file. Hashes are SHA-256, and URLs have no credentials or query."""
+
+    hashes: dict[str, list[str]]
+    """The hashes of all packages, by normalized name."""
+    index_hashes: dict[str, list[str]]
+    """The same for the packages that come from an index."""
+    indexes: list[tuple[str, str]]
+    """The URL of each index with the origin of its files, such as "https://files.example"."""
+    files: list[tuple[str, str]]
+    """The URL and the hash of each file that has both."""
+    archives: list[tuple[str, list[str]]]
+    """The URL and the allowed hashes of each package that is required by its URL."""
+
+
+def packages_in(lock: LockText) -> list[LockedPackage]:
+    """Parse a lock file, without the cache. An invalid one has no packages."""
+    # A command whose summary is cached does not wait for this import.
+    from dpip.resolver.formats.lock_parser import locked_packages  # noqa: PLC0415
+
+    try:
+        return locked_packages(lock.filename, lock.text)
+    except UsageError:
+        return []
+
+
+@lru_cache(maxsize=8)
+def summary_of(lock: LockText, cache_folder: Path | None) -> LockSummary:
+    """Return the summary of a lock file, which must not be changed. The cache is optional."""
+    if cache_folder is None:
+        return _summarize(packages_in(lock))
+    cache = RecordCache(str(cache_folder), MAX_CACHED_LOCKS)
+    digest = hashlib.sha256(lock.text.encode(errors="surrogatepass")).hexdigest()
+    key = f"{_CACHE_FORMAT} {__version__} {lock.filename} {digest}"
+    if record := cache.get(key):
+        return LockSummary(*record)
+    summary = _summarize(packages_in(lock))
+    cache.put(key, tuple(summary), private=True)
+    return summary
+
+
+def _summarize(packages: Iterable[LockedPackage]) -> LockSummary:
+    summary = LockSummary(hashes={}, index_hashes={}, indexes=[], files=[], archives=[])
+    for package in packages:
+        hashes = [file.sha256 for file in package.files if file.sha256]
+        summary.hashes.setdefault(package.name, []).extend(hashes)
+        if not (package.url or package.archive):
+            summary.index_hashes.setdefault(package.name, []).extend(hashes)
+        if archive := _without_secrets(package.archive):
+            summary.archives.append((archive, hashes))
+        files = [
+            (url, file.sha256) for file in package.files if (url := _without_secrets(file.url))
+        ]
+        summary.files.extend((url, sha256) for url, sha256 in files if sha256)
+        if files and (index := _without_secrets(package.index)):
+            first_url = files[0][0]
+            summary.indexes.append((index, "/".join(first_url.split("/")[:3])))
+    return summary._replace(indexes=list(dict.fromkeys(summary.indexes)))
+
+
+def _without_secrets(url: str) -> str:
+    """Return an HTTP URL without credentials and query; "" for anything else, such as a path."""
+    if not url.startswith(("http://", "https://")):
+        return ""
+    # The fragment stays, because it may have the hash of the file.
+    address, mark, fragment = url.partition("#")
+    return re.sub(r"^(https?://)[^/]*@", r"\1", address.partition("?")[0]) + mark + fragment

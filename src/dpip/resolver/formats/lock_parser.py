@@ -1,0 +1,500 @@
+"""Parses the lock files of package tools. This module has the one reader of each format.
+
+Each format has a schema, which names only the keys that dpip uses and ignores all others. So a file
+that its own tool accepts is not refused. `packaging.pylock` is too strict for that: it enforces all
+of PEP 751, and uv does not.
+
+Each schema turns its packages into `LockedPackage`, which is the same for all formats.
+`locked_packages` returns all of them, and `read_locks.py` those that one environment needs.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import TYPE_CHECKING, Any
+from urllib.parse import parse_qsl, unquote
+
+import msgspec
+import tomli
+from msgspec.structs import replace
+
+from dpip.base.errors import UsageError
+from dpip.resolver.formats.lock_names import format_of
+from dpip.resolver.locations import is_web_url
+from dpip.simple.names import normalize
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+__all__ = ["BadLockFile", "LockedFile", "LockedPackage", "LockedRepository", "locked_packages"]
+
+MAX_KEY_PARTS = 32
+"""The parser's time and memory grow with the square of the parts of a key such as `a.b.c`."""
+_KEY_PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""
+_LONG_KEY = re.compile(rf"\.(?:{_KEY_PART}\.){{{MAX_KEY_PARTS - 1}}}")
+_SHA256 = re.compile("sha256:([0-9a-fA-F]{64})")
+REMOTE = re.compile(r"[\w+.-]+://|[^/]+@")
+"""The beginning of a URL, or of a repository such as `git@git.example:project`."""
+
+
+class BadLockFile(UsageError):
+    """A lock file of another tool is invalid, or in a version that dpip does not know."""
+
+    slug = "bad-lock-file"
+
+
+class LockedFile(msgspec.Struct, frozen=True):
+    """A wheel or a source archive in a lock file. What the format does not record is empty."""
+
+    filename: str
+    """Such as "lamp-1.0+cpu-py3-none-any.whl", without percent-encoding."""
+    url: str
+    """As it is written, so it may have credentials."""
+    sha256: str
+    """In lower-case hexadecimal."""
+
+
+class LockedRepository(msgspec.Struct, frozen=True):
+    """The git repository of a locked package. The values are a stranger's, and are not checked."""
+
+    url: str
+    """Without the revision. It may have credentials."""
+    commit: str
+    """The locked commit; empty if the lock file has none."""
+    subdirectory: str = ""
+    """The folder of the project in the repository; empty for its root."""
+
+
+class LockedPackage(msgspec.Struct, frozen=True):
+    """A package of a lock file, in any format."""
+
+    name: str
+    """The normalized name (PEP 503)."""
+    version: str
+    """As it is written; empty if the lock file has none."""
+    files: tuple[LockedFile, ...] = ()
+    """Its files for all platforms."""
+    index: str = ""
+    """URL of the index that the lock names, if it names one."""
+    url: str = ""
+    """Repository or archive that it comes from instead of an index."""
+    archive: str = ""
+    """The URL or the path of that archive; empty for a package from an index or a repository."""
+    repository: LockedRepository | None = None
+    """Its repository and commit, if it comes from git."""
+
+    @property
+    def hashes(self) -> tuple[str, ...]:
+        """The allowed hashes, as `sha256:…`. If there are none, any file is allowed."""
+        return tuple(f"sha256:{file.sha256}" for file in self.files if file.sha256)
+
+    @property
+    def is_archive(self) -> bool:
+        """Whether `url` is that of an archive on the web."""
+        return is_web_url(self.archive)
+
+
+class FileEntry(msgspec.Struct):
+    """A file in any of the formats, whose keys for files do not contradict each other."""
+
+    name: str = ""
+    file: str = ""
+    filename: str = ""
+    url: str = ""
+    path: str = ""
+    hash: str = ""
+    hashes: dict[str, str] = {}
+
+    def locked(self) -> LockedFile:
+        """Return the file with its SHA-256, which is the only hash that an index page has."""
+        sha256 = _SHA256.fullmatch(self.hash or f"sha256:{self.hashes.get('sha256')}")
+        path = unquote(self.url.partition("#")[0].partition("?")[0]) or self.path
+        filename = self.name or self.file or self.filename or path.rpartition("/")[2]
+        return LockedFile(filename, self.url, sha256[1].lower() if sha256 else "")
+
+
+def _locked_files(entries: Iterable[FileEntry | None]) -> tuple[LockedFile, ...]:
+    return tuple(entry.locked() for entry in entries if entry is not None)
+
+
+# uv.lock
+
+
+class _UvSource(msgspec.Struct):
+    registry: str = ""
+    editable: str | None = None
+    virtual: str | None = None
+    directory: str | None = None
+    git: str = ""
+    url: str = ""
+    path: str = ""
+
+    @property
+    def folder(self) -> str | None:
+        """The local project, if it is one."""
+        return next(
+            (each for each in (self.editable, self.virtual, self.directory) if each is not None),
+            None,
+        )
+
+    def repository(self) -> LockedRepository | None:
+        """Return the parts of `git`, which is like `URL?subdirectory=lib&tag=v1#COMMIT`."""
+        if not self.git:
+            return None
+        address, _, commit = self.git.partition("#")
+        url, _, query = address.partition("?")
+        return LockedRepository(url, commit, dict(parse_qsl(query)).get("subdirectory", ""))
+
+
+class UvDependency(msgspec.Struct):
+    """An edge in the graph of uv.lock. It has a version only if several are locked."""
+
+    name: str
+    version: str = ""
+    extra: list[str] = []
+    marker: str = ""
+
+
+_UvGroups = dict[str, list[UvDependency]]
+
+
+class _UvRequirement(msgspec.Struct):
+    name: str
+    extras: list[str] = []
+
+
+class _UvMetadata(msgspec.Struct, rename="kebab"):
+    """The requirements of a local project as they were when it was locked."""
+
+    requires_dist: list[_UvRequirement] = []
+    requires_dev: dict[str, list[_UvRequirement]] = {}
+
+    def extras(self) -> Iterator[tuple[str, str]]:
+        for group in (self.requires_dist, *self.requires_dev.values()):
+            yield from ((each.name, extra) for each in group for extra in each.extras)
+
+
+class UvPackage(msgspec.Struct, rename="kebab"):
+    """A package of uv.lock."""
+
+    name: str
+    version: str = ""
+    source: _UvSource = msgspec.field(default_factory=_UvSource)
+    dependencies: list[UvDependency] = []
+    optional_dependencies: _UvGroups = {}
+    dev_dependencies: _UvGroups = {}
+    sdist: FileEntry | None = None
+    wheels: list[FileEntry] = []
+    metadata: _UvMetadata = msgspec.field(default_factory=_UvMetadata)
+
+    def locked(self) -> LockedPackage:
+        """Return the package in the form that all formats share."""
+        source = self.source
+        return LockedPackage(
+            normalize(self.name),
+            self.version,
+            _locked_files([self.sdist, *self.wheels]),
+            index=source.registry,
+            url=source.git or source.url or source.path,
+            archive=source.url or source.path,
+            repository=source.repository(),
+        )
+
+
+class _UvManifest(msgspec.Struct, rename="kebab"):
+    requirements: list[UvDependency] = []
+    dependency_groups: _UvGroups = {}
+
+
+class UvLock(msgspec.Struct):
+    """A uv.lock, or the lock file of a script."""
+
+    version: int | None = None
+    packages: list[UvPackage] = msgspec.field(default_factory=list, name="package")
+    manifest: _UvManifest = msgspec.field(default_factory=_UvManifest)
+
+
+# pylock.toml: https://packaging.python.org/en/latest/specifications/pylock-toml/
+
+
+class _PylockVcs(msgspec.Struct, rename="kebab"):
+    type: str = "git"
+    url: str = ""
+    path: str = ""
+    requested_revision: str = ""
+    commit_id: str = ""
+    subdirectory: str = ""
+
+
+class _PylockDirectory(msgspec.Struct):
+    path: str = ""
+
+
+class PylockPackage(msgspec.Struct):
+    """A package of pylock.toml."""
+
+    name: str
+    version: str = ""
+    marker: str = ""
+    index: str = ""
+    sdist: FileEntry | None = None
+    wheels: list[FileEntry] = []
+    archive: FileEntry | None = None
+    vcs: _PylockVcs | None = None
+    directory: _PylockDirectory = msgspec.field(default_factory=_PylockDirectory)
+
+    def folder(self) -> str | None:
+        """Return the directory of a local project."""
+        return self.directory.path or None
+
+    def file_entries(self) -> list[FileEntry]:
+        """Return its files as they are written."""
+        return [each for each in (self.archive, self.sdist, *self.wheels) if each is not None]
+
+    def locked(self) -> LockedPackage:
+        """Return the package in the form that all formats share."""
+        archive = self.archive or FileEntry()
+        repository = None
+        if (vcs := self.vcs) and vcs.type == "git":
+            repository = LockedRepository(vcs.url or vcs.path, vcs.commit_id, vcs.subdirectory)
+        return LockedPackage(
+            normalize(self.name),
+            self.version,
+            _locked_files(self.file_entries()),
+            index=self.index,
+            url=(self.vcs or archive).url,
+            archive=archive.url or archive.path,
+            repository=repository,
+        )
+
+
+class Pylock(msgspec.Struct, rename="kebab"):
+    """A pylock.toml."""
+
+    lock_version: str = ""
+    packages: list[PylockPackage] = []
+    extras: list[str] = []
+    dependency_groups: list[str] = []
+
+
+# poetry.lock
+
+
+class _OldMetadata(msgspec.Struct):
+    """Old versions of poetry and pdm list the files of all packages in `[metadata.files]`."""
+
+    files: dict[str, list[FileEntry]] = {}
+
+
+class _PoetrySource(msgspec.Struct):
+    type: str = "legacy"
+    """An index has the type "legacy"."""
+    url: str = ""
+    resolved_reference: str = ""
+    subdirectory: str = ""
+
+
+class PoetryPackage(msgspec.Struct):
+    """A package of poetry.lock."""
+
+    name: str
+    version: str = ""
+    marker: str = ""
+    markers: str | dict[str, str] = ""
+    """For the package, or for each group. The oldest lock files have `marker` instead."""
+    files: list[FileEntry] = []
+    source: _PoetrySource = msgspec.field(default_factory=_PoetrySource)
+    dependencies: dict[str, Any] = {}
+
+    def folder(self) -> str | None:
+        """Return the directory of a local project."""
+        return self.source.url if self.source.type == "directory" else None
+
+    def locked(self) -> LockedPackage:
+        """Return the package in the form that all formats share."""
+        source = self.source
+        package = LockedPackage(normalize(self.name), self.version, _locked_files(self.files))
+        match source.type:
+            case "legacy":
+                return replace(package, index=source.url)
+            case "url" | "file":
+                return replace(package, url=source.url, archive=source.url)
+            case "git":
+                git = LockedRepository(source.url, source.resolved_reference, source.subdirectory)
+                return replace(package, url=source.url, repository=git)
+        return replace(package, url=source.url)
+
+
+class PoetryLock(msgspec.Struct):
+    """A poetry.lock."""
+
+    packages: list[PoetryPackage] = msgspec.field(default_factory=list, name="package")
+    metadata: _OldMetadata = msgspec.field(default_factory=_OldMetadata)
+
+    def __post_init__(self) -> None:
+        for package in self.packages:
+            # Each list is taken once, so that a small file cannot become a huge result.
+            package.files += self.metadata.files.pop(package.name, [])
+
+
+# pdm.lock
+
+
+class PdmPackage(msgspec.Struct):
+    """A package of pdm.lock. It is listed once more for the `extras` that were asked of it."""
+
+    name: str
+    version: str = ""
+    marker: str = ""
+    extras: list[str] = []
+    files: list[FileEntry] = []
+    url: str = ""
+    path: str = ""
+    git: str = ""
+    revision: str = ""
+    subdirectory: str = ""
+
+    def folder(self) -> str | None:
+        """Return the directory of a local project."""
+        return self.path if self.path and not self.files else None
+
+    def locked(self) -> LockedPackage:
+        """Return the package in the form that all formats share."""
+        repository = LockedRepository(self.git, self.revision, self.subdirectory)
+        return LockedPackage(
+            normalize(self.name),
+            self.version,
+            _locked_files(self.files),
+            url=self.git or self.url,
+            archive=self.url or (self.path if self.files else ""),
+            repository=repository if self.git else None,
+        )
+
+
+class PdmLock(msgspec.Struct):
+    """A pdm.lock."""
+
+    packages: list[PdmPackage] = msgspec.field(default_factory=list, name="package")
+    metadata: _OldMetadata = msgspec.field(default_factory=_OldMetadata)
+
+    def __post_init__(self) -> None:
+        for package in self.packages:
+            package.files += self.metadata.files.pop(f"{package.name} {package.version}", [])
+
+
+# Pipfile.lock
+
+
+class PipenvPackage(msgspec.Struct):
+    """A package of Pipfile.lock. `_parse_pipenv` fills in `name` and `index_url`."""
+
+    name: str = ""
+    version: str = ""
+    marker: str | None = msgspec.field(default=None, name="markers")
+    hashes: list[str] = []
+    index: str | None = None
+    index_url: str = ""
+    file: str = ""
+    path: str = ""
+    git: str = ""
+    ref: str = ""
+    subdirectory: str = ""
+
+    def folder(self) -> str | None:
+        """Return the directory of a local project."""
+        return self.path or None
+
+    def locked(self) -> LockedPackage:
+        """Return the package in the form that all formats share."""
+        repository = LockedRepository(self.git.removeprefix("git+"), self.ref, self.subdirectory)
+        return LockedPackage(
+            normalize(self.name),
+            self.version.lstrip("="),
+            _locked_files(FileEntry(hash=each) for each in self.hashes),
+            index=self.index_url,
+            url=self.git or self.file,
+            archive=self.file,
+            repository=repository if self.git else None,
+        )
+
+
+class _PipenvSource(msgspec.Struct):
+    name: str = ""
+    url: str = ""
+
+
+class _PipenvMeta(msgspec.Struct):
+    sources: list[_PipenvSource] = []
+
+
+class PipenvLock(msgspec.Struct):
+    """A Pipfile.lock, with the packages of all its categories."""
+
+    packages: list[PipenvPackage]
+
+
+def _parse_pipenv(text: str) -> PipenvLock:
+    tables = msgspec.convert(json.loads(text), dict[str, Any])
+    meta = msgspec.convert(tables.pop("_meta", {}), _PipenvMeta)
+    # Besides "default" and "develop", a project may have categories of its own.
+    categories = msgspec.convert([*tables.values()], list[dict[str, PipenvPackage]])
+    # A source may also be a variable.
+    urls = {each.name: each.url if REMOTE.match(each.url) else "" for each in meta.sources}
+    default = next(iter(urls.values()), "")
+    packages = [
+        replace(package, name=name, index_url=urls.get(package.index or "", default))
+        for category in categories
+        for name, package in category.items()
+    ]
+    return PipenvLock(packages)
+
+
+# All formats
+
+
+def _load_toml(text: str) -> dict[str, Any]:
+    if _LONG_KEY.search(text):
+        raise ValueError(f"a key has more than {MAX_KEY_PARTS} parts")
+    # uv accepts TOML 1.1, such as an inline table on several lines. The `tomllib` of the Pythons
+    # that dpip supports does not.
+    return tomli.loads(text)
+
+
+def parse_pylock(text: str) -> Pylock:
+    """Parse a pylock.toml, whatever its name is. Raises ValueError and RecursionError."""
+    try:
+        return msgspec.convert(_load_toml(text), Pylock)
+    except msgspec.ValidationError as error:
+        raise ValueError(str(error)) from None
+
+
+def parse(filename: str, text: str) -> UvLock | Pylock | PoetryLock | PdmLock | PipenvLock:
+    """Parse a lock file by the schema that its name stands for. Raises BadLockFile."""
+    try:
+        match format_of(filename):
+            case "uv":
+                return msgspec.convert(_load_toml(text), UvLock)
+            case "poetry":
+                return msgspec.convert(_load_toml(text), PoetryLock)
+            case "pdm":
+                return msgspec.convert(_load_toml(text), PdmLock)
+            case "pipenv":
+                return _parse_pipenv(text)
+            case _:
+                return parse_pylock(text)
+    except (ValueError, msgspec.MsgspecError, RecursionError) as error:
+        raise BadLockFile(f"{filename} is invalid: {str(error) or 'nested too deeply'}") from None
+
+
+def locked_packages(filename: str, text: str) -> list[LockedPackage]:
+    """Return every package of a lock file, for all environments and with local projects.
+
+    Args:
+        filename: The name of the file without its folder, which decides the format.
+        text: Its contents. The caller limits their size, as `ProjectFiles` does.
+
+    Raises:
+        BadLockFile: The text is not valid in that format.
+    """
+    return [package.locked() for package in parse(filename, text).packages]
