@@ -26,8 +26,11 @@ class Manifest(WireModel):
     """The metadata of an object: its RID, its time, and the SHA-256 of its contents (hex)."""
 
     rid: RID
+    """The identifier of the object, such as `orn:example.note:1`."""
     timestamp: datetime
+    """When this version was made. It is converted to UTC."""
     sha256_hash: str
+    """The hash of the contents as canonical JSON."""
 
     def __post_init__(self) -> None:
         rid: Any = self.rid
@@ -39,7 +42,13 @@ class Manifest(WireModel):
 
     @classmethod
     def generate(cls, rid: RID, contents: Any, *, now: datetime | None = None) -> Manifest:
-        """Return a manifest for `contents` as of `now` (default: the current time)."""
+        """Return a manifest for `contents` as of `now` (default: the current time).
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+            contents: The object's data: a dict of JSON values, or a model.
+            now: The time of this version, with a time zone.
+        """
         return cls(rid, now or datetime.now(UTC), content_hash(contents))
 
 
@@ -48,13 +57,20 @@ class Bundle(WireModel):
     """A manifest and the contents that it describes."""
 
     manifest: Manifest
+    """The RID, time and hash of one version of an object."""
     contents: dict[str, Any]
+    """The object's data, as JSON values."""
 
     @classmethod
     def generate(cls, rid: RID, contents: Any, *, now: datetime | None = None) -> Bundle:
         """Return a bundle of `contents` (a dict, or a model) as of `now`.
 
         Raises InvalidContents if the contents cannot be written as JSON.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+            contents: The object's data: a dict of JSON values, or a model.
+            now: The time of this version, with a time zone.
         """
         plain = plain_contents(contents)
         return cls(Manifest.generate(rid, plain, now=now), plain)
@@ -73,6 +89,9 @@ class Bundle(WireModel):
         """Return the contents as a model such as NodeProfile; raise InvalidContents.
 
         Pydantic models raise pydantic's own errors.
+
+        Args:
+            kind: The class to convert to, such as a `WireModel` or a pydantic model.
         """
         validate: Any = getattr(kind, "model_validate", None)
         if validate is not None and not issubclass(kind, WireModel):

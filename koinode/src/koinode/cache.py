@@ -40,23 +40,44 @@ class BundleCache(Protocol):
     """The interface of a cache. Every method must be safe to call from any thread."""
 
     def read(self, rid: RID) -> Bundle | None:
-        """Return the bundle, or None."""
+        """Return the bundle, or None.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+        """
         ...
 
     def write(self, bundle: Bundle) -> Bundle:
-        """Store the bundle, replacing an older one; return it."""
+        """Store the bundle, replacing an older one; return it.
+
+        Args:
+            bundle: The manifest and the contents of an object, which are stored under the
+                manifest's RID.
+        """
         ...
 
     def exists(self, rid: RID) -> bool:
-        """Return whether there is a bundle of this RID."""
+        """Return whether there is a bundle of this RID.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+        """
         ...
 
     def delete(self, rid: RID) -> None:
-        """Delete the bundle, if there is one."""
+        """Delete the bundle, if there is one.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+        """
         ...
 
     def list_rids(self, rid_types: Sequence[RIDType] | None = None) -> list[RID]:
-        """Return the RIDs held, of the given types or of all types."""
+        """Return the RIDs held, of the given types or of all types.
+
+        Args:
+            rid_types: RID classes, such as `KoiNetNode`; None or empty for all.
+        """
         ...
 
 
@@ -81,6 +102,12 @@ class Cache:
     """A cache in the file `koi.sqlite3` of a directory.
 
     Written bundles survive a crash of the process; with `sync`, a power cut too.
+
+    Args:
+        directory_path: The folder of the database. Bundles that the original package has left there
+            as files are imported.
+        store: An open database to use instead; nothing is imported then.
+        sync: Whether each commit is flushed to the disk.
     """
 
     def __init__(
@@ -120,28 +147,53 @@ class Cache:
             logger.info("imported %d bundles from the files in %s", count, self.directory_path)
 
     def read(self, rid: RID) -> Bundle | None:
-        """Return the bundle, or None."""
+        """Return the bundle, or None.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+        """
         row = self.store.row("SELECT manifest, contents FROM bundle WHERE rid=?", (str(rid),))
         return None if row is None else _bundle(*row)
 
     def write(self, bundle: Bundle) -> Bundle:
-        """Store the bundle as this node's own; durable when this returns."""
+        """Store the bundle as this node's own; durable when this returns.
+
+        Args:
+            bundle: The manifest and the contents of an object, which are stored under the
+                manifest's RID.
+        """
         return self.put(bundle, source=None, verified=bundle.verified)
 
     def put(
         self, bundle: Bundle, *, source: str | None, verified: bool, later: bool = False
     ) -> Bundle:
-        """Store the bundle; the source of a RID is the node that introduced it first."""
+        """Store the bundle; the source of a RID is the node that introduced it first.
+
+        Args:
+            bundle: The manifest and the contents of an object.
+            source: The RID of the node that sent it; None for this node's own.
+            verified: Whether the contents match the hash in the manifest.
+            later: Whether the commit may be deferred, so that several changes share one.
+        """
         with self.store.change(later=later) as connection:
             connection.execute(_PUT, _row(bundle, source, verified, int(time())))
         return bundle
 
     def exists(self, rid: RID) -> bool:
-        """Return whether there is a bundle of this RID."""
+        """Return whether there is a bundle of this RID.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+        """
         return self.store.row("SELECT 1 FROM bundle WHERE rid=?", (str(rid),)) is not None
 
     def delete(self, rid: RID, *, later: bool = False) -> None:
-        """Delete the bundle, if there is one."""
+        """Delete the bundle, if there is one.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+            later: Whether the commit may be deferred, so that several changes share one.
+        """
         with self.store.change(later=later) as connection:
             connection.execute("DELETE FROM bundle WHERE rid=?", (str(rid),))
 
@@ -151,18 +203,31 @@ class Cache:
             connection.execute("DELETE FROM bundle")
 
     def list_rids(self, rid_types: Sequence[RIDType] | None = None) -> list[RID]:
-        """Return the RIDs held, of the given types or of all types, ordered by text."""
+        """Return the RIDs held, of the given types or of all types, ordered by text.
+
+        Args:
+            rid_types: RID classes, such as `KoiNetNode`; None or empty for all.
+        """
         return [RID.from_string(rid) for (rid,) in self.scan("rid", rid_types or None)]
 
     def record(self, rid: RID) -> Record | None:
-        """Return the metadata of a bundle without reading its contents."""
+        """Return the metadata of a bundle without reading its contents.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+        """
         row = self.store.row(
             "SELECT manifest, source, verified FROM bundle WHERE rid=?", (str(rid),)
         )
         return None if row is None else Record(decode(row[0], Manifest), row[1], bool(row[2]))
 
     def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> list[RID]:
-        """Return the RIDs of some types that a node introduced."""
+        """Return the RIDs of some types that a node introduced.
+
+        Args:
+            source: The RID of the node that first sent the objects.
+            rid_types: RID classes, such as `KoiNetNode`; if it is empty, so is the result.
+        """
         found = self.scan("rid, source", rid_types)
         return [RID.from_string(rid) for rid, introducer in found if introducer == str(source)]
 
@@ -176,7 +241,12 @@ class Cache:
     ) -> Iterator[Any]:
         """Yield rows by type and RID, a page at a time: flat memory, no lock in between.
 
-        `durable`: only committed rows, for answers to other nodes.
+        Args:
+            columns: Columns of the table `bundle`, such as "rid, source". This is SQL, so it must
+                not come from outside.
+            rid_types: RID classes, such as `KoiNetNode`; None for all.
+            page: The number of rows that one query reads.
+            durable: Whether to read only committed rows, as for answers to other nodes.
         """
         read = self.store.committed_rows if durable else self.store.rows
         for kind in [None] if rid_types is None else sorted({str(kind) for kind in rid_types}):
@@ -189,7 +259,13 @@ class Cache:
                 rows = read(query, (*first[:-1], rows[-1][-1]))
 
     def rows_by_rid(self, columns: str, rids: Iterable[RID]) -> Iterator[tuple[RID, Any]]:
-        """Yield each RID with its committed row, or with None."""
+        """Yield each RID with its committed row, or with None.
+
+        Args:
+            columns: Columns of the table `bundle`, such as "rid, source". This is SQL, so it must
+                not come from outside.
+            rids: The objects to look up, in the order of the result.
+        """
         query = f"SELECT {columns} FROM bundle WHERE rid=?"
         for rid in rids:
             rows = self.store.committed_rows(query, (str(rid),))

@@ -38,10 +38,15 @@ class KnowledgeObject(WireModel):
     """
 
     rid: RID
+    """The identifier of the object, such as `orn:example.note:1`."""
     manifest: Manifest | None = None
+    """Its time and hash; None if they are not known yet."""
     contents: dict[str, Any] | None = None
+    """Its data as JSON values; None if that is not known yet."""
     event_type: KnowledgeEventType = None
+    """NEW, UPDATE or FORGET, as it was announced; None if there was no event."""
     source: KnowledgeSource = KnowledgeSource.Internal
+    """Internal for this node's own objects, External for those from other nodes."""
     normalized_event_type: KnowledgeEventType = None
     network_targets: set[KoiNetNode] = field(default_factory=set)
     sender: KoiNetNode | None = None
@@ -51,7 +56,13 @@ class KnowledgeObject(WireModel):
     def from_rid(
         cls, rid: RID, event_type: KnowledgeEventType = None, source: Any = KnowledgeSource.Internal
     ) -> KnowledgeObject:
-        """Return an object for a RID."""
+        """Return an object for a RID.
+
+        Args:
+            rid: The identifier of the object, such as `orn:example.note:1`.
+            event_type: NEW, UPDATE or FORGET; None if there was no event.
+            source: Internal for this node's own objects, External for those from other nodes.
+        """
         return cls(rid, event_type=event_type, source=source)
 
     @classmethod
@@ -61,7 +72,13 @@ class KnowledgeObject(WireModel):
         event_type: KnowledgeEventType = None,
         source: Any = KnowledgeSource.Internal,
     ) -> KnowledgeObject:
-        """Return an object for a manifest."""
+        """Return an object for a manifest.
+
+        Args:
+            manifest: The RID, time and hash of one version of an object.
+            event_type: NEW, UPDATE or FORGET; None if there was no event.
+            source: Internal for this node's own objects, External for those from other nodes.
+        """
         return cls(manifest.rid, manifest, event_type=event_type, source=source)
 
     @classmethod
@@ -71,20 +88,35 @@ class KnowledgeObject(WireModel):
         event_type: KnowledgeEventType = None,
         source: Any = KnowledgeSource.Internal,
     ) -> KnowledgeObject:
-        """Return an object for a bundle."""
+        """Return an object for a bundle.
+
+        Args:
+            bundle: The manifest and the contents of an object.
+            event_type: NEW, UPDATE or FORGET; None if there was no event.
+            source: Internal for this node's own objects, External for those from other nodes.
+        """
         return cls(bundle.rid, bundle.manifest, bundle.contents, event_type, source)
 
     @classmethod
     def from_event(
         cls, event: Event, source: KnowledgeSource = KnowledgeSource.Internal
     ) -> KnowledgeObject:
-        """Return an object for an event; a manifest with a different RID is ignored."""
+        """Return an object for an event; a manifest with a different RID is ignored.
+
+        Args:
+            event: An event with a RID, and perhaps a manifest and contents.
+            source: Internal for this node's own objects, External for those from other nodes.
+        """
         manifest = event.manifest if event.manifest and event.manifest.rid == event.rid else None
         contents = event.contents if manifest else None
         return cls(event.rid, manifest, contents, event.event_type, source)
 
     def model_copy(self, *, update: dict[str, Any] | None = None) -> Self:
-        """Return a copy that shares contents and targets with this one."""
+        """Return a copy that shares contents and targets with this one.
+
+        Args:
+            update: New values by the name of their field.
+        """
         changes = {} if update is None else update
         return type(self)(**{name: getattr(self, name) for name in _FIELDS} | changes)
 
@@ -154,8 +186,11 @@ class KnowledgeHandler:
 
     func: HandlerFunction
     handler_type: HandlerType
+    """The phase of processing in which it is called."""
     rid_types: Sequence[RIDType] | None = None
+    """The RID classes that it accepts."""
     source: KnowledgeSource | None = None
+    """Whether it accepts only Internal or only External objects."""
     event_types: Sequence[KnowledgeEventType] | None = None
 
     @classmethod
@@ -166,7 +201,15 @@ class KnowledgeHandler:
         source: KnowledgeSource | None = None,
         event_types: Sequence[KnowledgeEventType] | None = None,
     ) -> Callable[[HandlerFunction], KnowledgeHandler]:
-        """Decorate a function to make it a handler, which can be passed to any processor."""
+        """Decorate a function to make it a handler, which can be passed to any processor.
+
+        Args:
+            handler_type: The phase of processing in which it is called.
+            rid_types: The RID classes that it accepts; None for all.
+            source: Accept only Internal or only External objects; None for both.
+            event_types: The event types that it accepts, with None for objects without one.
+                Default: all.
+        """
 
         def decorator(func: HandlerFunction) -> KnowledgeHandler:
             return cls(func, handler_type, rid_types, source, event_types)
@@ -174,15 +217,27 @@ class KnowledgeHandler:
         return decorator
 
     def wants(self, kobj: KnowledgeObject) -> bool:
-        """Return whether the object passes the handler's filters."""
+        """Return whether the object passes the handler's filters.
+
+        Args:
+            kobj: The object that is being processed; it is not changed.
+        """
         return self.wants_type(type(kobj.rid)) and self.wants_event(kobj)
 
     def wants_type(self, kind: RIDType) -> bool:
-        """Return whether the handler accepts RIDs of a type."""
+        """Return whether the handler accepts RIDs of a type.
+
+        Args:
+            kind: A RID class, such as `KoiNetNode`.
+        """
         return not self.rid_types or kind in self.rid_types
 
     def wants_event(self, kobj: KnowledgeObject) -> bool:
-        """Return whether the object passes the filters for source and event type."""
+        """Return whether the object passes the filters for source and event type.
+
+        Args:
+            kobj: The object that is being processed; it is not changed.
+        """
         return (not self.source or kobj.source == self.source) and (
             not self.event_types or kobj.event_type in self.event_types
         )

@@ -47,28 +47,52 @@ class WireModel:
         exclude: Container[str] = (),
         exclude_none: bool = False,
     ) -> dict[str, Any]:
-        """Return the fields as JSON values; `mode` and `by_alias` have no effect."""
+        """Return the fields as JSON values; `mode` and `by_alias` have no effect.
+
+        Args:
+            mode: Accepted for compatibility with pydantic.
+            by_alias: Accepted for compatibility with pydantic.
+            exclude: The names of top-level fields to leave out.
+            exclude_none: Whether to leave out fields whose value is None.
+        """
         del mode, by_alias
         plain = {name: value for name, value in to_plain(self).items() if name not in exclude}
         return _without_none(plain) if exclude_none else plain
 
     def model_dump_json(self, *, indent: int | None = None, exclude_none: bool = False) -> str:
-        """Return JSON text."""
+        """Return JSON text.
+
+        Args:
+            indent: Spaces for each level; None for a single line.
+            exclude_none: Whether to leave out fields whose value is None.
+        """
         found = wire_form(self.model_dump(exclude_none=exclude_none))
         return (found if indent is None else msgspec.json.format(found, indent=indent)).decode()
 
     @classmethod
     def model_validate(cls, value: Any) -> Self:
-        """Convert JSON values to this model; raise InvalidContents."""
+        """Convert JSON values to this model; raise InvalidContents.
+
+        Args:
+            value: A dict of JSON values, or an instance of this class, which is returned as it is.
+        """
         return value if isinstance(value, cls) else convert(value, cls)
 
     @classmethod
     def model_validate_json(cls, text: str | bytes) -> Self:
-        """Parse JSON text; raise MalformedMessage."""
+        """Parse JSON text; raise MalformedMessage.
+
+        Args:
+            text: One JSON object, as a string or in UTF-8.
+        """
         return decode(text.encode() if isinstance(text, str) else text, cls)
 
     def model_copy(self, *, update: dict[str, Any] | None = None) -> Self:
-        """Return a copy, with some fields changed."""
+        """Return a copy, with some fields changed.
+
+        Args:
+            update: New values by the name of their field.
+        """
         return cast("Self", dataclasses.replace(cast("Any", self), **(update or {})))
 
     @classmethod

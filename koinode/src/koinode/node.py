@@ -51,6 +51,36 @@ class NodeInterface:
 
     `cache`, `network` and `processor` accept existing objects with their own identity and
     settings; the arguments for those parts are then ignored.
+
+    Args:
+        name: The readable part of the node's RID.
+        profile: Whether it is a full or a partial node, its URL, and the RID types that it
+            provides.
+        identity_file_path: The JSON file with the node's identity.
+        event_queues_file_path: Where the original package keeps its queues of events.
+        cache_directory_path: The folder of the database.
+        use_kobj_processor_thread: Whether a background thread processes objects; otherwise the
+            caller flushes the queue.
+        first_contact: The node through which it joins the network.
+        handlers: The handlers to start with; None for the default ones.
+        cache: An existing store of bundles.
+        network: An existing network interface.
+        processor: An existing processor.
+        first_contact_token: The bearer token for `first_contact`.
+        allow_unsigned: Whether messages without a signature are accepted.
+        rid_types_of_interest: The RID classes to which it subscribes at other nodes.
+        policy: Decides which objects of other nodes are accepted.
+        successors: The new RIDs of rebuilt nodes, by their old RID.
+        allowed_networks: Additional networks in which it may contact other nodes, such as
+            "10.0.0.0/8".
+        key_path: The file with the private key. Default: beside the identity file.
+        key_password: The password with which that file is encrypted.
+        keyless: Whether the node has no key, and signs nothing.
+        max_bytes: The limit for the size of the database, in bytes.
+        sync: Whether each commit is flushed to the disk.
+        clock: Returns the current time, with a time zone.
+        transport: Sends requests to other nodes, in place of the built-in HTTP client.
+        runner: Runs the coroutines of the network code.
     """
 
     cache: BundleCache
@@ -168,6 +198,10 @@ class NodeInterface:
         For a node that was rebuilt without its key, and has a new RID. Changes that were refused
         before are fetched again. This lasts until the program ends; the argument `successors` does
         the same at each start.
+
+        Args:
+            predecessor: The RID that the node had before.
+            successor: The RID that it has now.
         """
         self.network.successors.add(predecessor, successor)
         for node in (successor, *self.network.successors.of(successor)):

@@ -31,7 +31,14 @@ _declared: dict[str, RIDType] = {}
 
 
 class RIDType(type):
-    """The metaclass of RID classes: types with the same string are equal."""
+    """The metaclass of RID classes: types with the same string are equal.
+
+    Args:
+        name: The name of the new class.
+        bases: Its base classes.
+        body: Its attributes, including `scheme` and `namespace`.
+        declare: Whether to register it, so that RIDs of its type are parsed into it.
+    """
 
     scheme: str | None
     namespace: str | None
@@ -54,14 +61,22 @@ class RIDType(type):
 
     @classmethod
     def from_string(cls, text: str) -> RIDType:
-        """Return the type named `scheme` or `scheme:namespace`; raise InvalidRid otherwise."""
+        """Return the type named `scheme` or `scheme:namespace`; raise InvalidRid otherwise.
+
+        Args:
+            text: Such as "https" or "orn:koi-net.node".
+        """
         if not isinstance(text, str):
             raise InvalidRid(f"a RID type must be a string, not {type(text).__name__}")
         return _declared.get(text) or _from_rid_lib(text) or _dynamic(text)
 
     @classmethod
     def of(cls, kind: Any) -> RIDType:
-        """Return the type for a class, also one of rid-lib, or for text."""
+        """Return the type for a class, also one of rid-lib, or for text.
+
+        Args:
+            kind: A RID class, or a string such as "orn:koi-net.node".
+        """
         if isinstance(kind, cls):
             return kind
         if not _is_rid_lib(type(kind)):
@@ -183,12 +198,20 @@ class RID(metaclass=RIDType):
 
     @classmethod
     def from_reference(cls, reference: str) -> Self:
-        """Return the RID of this type with this reference; raise InvalidRid."""
+        """Return the RID of this type with this reference; raise InvalidRid.
+
+        Args:
+            reference: The part after the type, such as "1" in `orn:example.note:1`.
+        """
         return cls(reference)
 
     @staticmethod
     def of(rid: Any) -> RID:
-        """Return the RID for a RID, also one of rid-lib, or for text."""
+        """Return the RID for a RID, also one of rid-lib, or for text.
+
+        Args:
+            rid: A RID object, or a string such as "orn:example.note:1".
+        """
         if isinstance(rid, RID):
             return rid
         return RID.from_string(str(rid) if _is_rid_lib(type(type(rid))) else rid)
@@ -196,7 +219,11 @@ class RID(metaclass=RIDType):
     @staticmethod
     @lru_cache(maxsize=8192)
     def from_string(text: str) -> RID:
-        """Parse a RID; raise InvalidRid. The result is an instance of its type's class."""
+        """Parse a RID; raise InvalidRid. The result is an instance of its type's class.
+
+        Args:
+            text: A type and a reference, such as "orn:example.note:1".
+        """
         if not isinstance(text, str):
             raise InvalidRid(f"a RID must be a string, not {type(text).__name__}")
         scheme, colon, rest = text.partition(":")
@@ -284,7 +311,12 @@ class HTTPS(RID):
 
 
 class KoiNetNode(ORN):
-    """`orn:koi-net.node:<name>+<id>`: the id is the hash of a key, or a UUID (protocol 1.0)."""
+    """`orn:koi-net.node:<name>+<id>`: the id is the hash of a key, or a UUID (protocol 1.0).
+
+    Args:
+        name: The readable part or, without `id`, the whole reference.
+        id: The part after the plus sign.
+    """
 
     namespace: ClassVar[str | None] = "koi-net.node"
 
@@ -316,7 +348,11 @@ class KoiNetNode(ORN):
 
     @classmethod
     def generate(cls, name: str) -> KoiNetNode:
-        """Return a new RID as in protocol 1.0, from the name and a random UUID."""
+        """Return a new RID as in protocol 1.0, from the name and a random UUID.
+
+        Args:
+            name: The readable part of the RID, which need not be unique.
+        """
         return cls(name, str(uuid4()))
 
 
@@ -332,5 +368,10 @@ class KoiNetEdge(ORN):
 
     @classmethod
     def generate(cls, source: RID, target: RID) -> KoiNetEdge:
-        """Return the RID of the edge between two nodes, as in protocol 1.1 and later."""
+        """Return the RID of the edge between two nodes, as in protocol 1.1 and later.
+
+        Args:
+            source: The node that provides the events.
+            target: The node that subscribes to them.
+        """
         return cls(sha256(f"{source}{target}".encode()).hexdigest())

@@ -36,8 +36,11 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """Indexes in order of priority, and how to reach them. URLs may contain credentials."""
 
     indexes: tuple[str, ...]
+    """The base URLs of the indexes, such as "https://index.example/simple/"."""
     find_links: tuple[str, ...] = ()
+    """Folders or web pages with files, as for pip's `--find-links`."""
     offline: bool = False
+    """Whether to use only what is cached."""
     refresh: bool = False
     """Check all pages with the index, also those that caches in between have."""
     connection: ConnectionSettings | None = None

@@ -14,6 +14,9 @@ def date(text: str) -> float:
 
     Returns seconds since the epoch. A date means the end of that day; without a time zone it is in
     UTC. Raises UsageError.
+
+    Args:
+        text: A date or a time in ISO 8601, such as "2026-11-20", or an age.
     """
     if (moment := _before_now(text)) is not None:
         return moment
@@ -24,7 +27,11 @@ def date(text: str) -> float:
 
 
 def pip_date(text: str) -> float:
-    """Read a time as pip does: a date means its first moment, in this machine's time zone."""
+    """Read a time as pip does: a date means its first moment, in this machine's time zone.
+
+    Args:
+        text: A date or a time in ISO 8601, such as "2026-11-20", or an age.
+    """
     moment = _before_now(text)
     return _parsed(text).timestamp() if moment is None else moment
 
@@ -51,6 +58,10 @@ NEVER = 1e12
 
 
 def package_date(text: str) -> tuple[str, float]:
-    """Read `NAME=DATE`; `false` stands for no limit."""
+    """Read `NAME=DATE`; `false` stands for no limit.
+
+    Args:
+        text: Such as "lamp=2026-11-20" or "lamp=7 days".
+    """
     name, _, limit = text.partition("=")
     return normalize(name), NEVER if limit == "false" else date(limit)

@@ -33,7 +33,11 @@ class WheelName(NamedTuple):
 
 
 def wheel_name(filename: str) -> WheelName | None:
-    """Parse a wheel's file name and normalize the project name. Returns None if it is invalid."""
+    """Parse a wheel's file name and normalize the project name. Returns None if it is invalid.
+
+    Args:
+        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+    """
     parts = filename[:-4].split("-") if filename.endswith(".whl") else []
     if len(parts) not in {5, 6}:
         return None

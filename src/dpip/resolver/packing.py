@@ -67,7 +67,11 @@ def launcher_sources() -> dict[str, str]:
 
 
 class RemoteWheels:
-    """Opens wheels on their hosts, by range requests. It remembers which ranges a host supports."""
+    """Opens wheels on their hosts, by range requests. It remembers which ranges a host supports.
+
+    Args:
+        resolver: Its connections and its downloads are used, so it must stay open.
+    """
 
     def __init__(self, resolver: Resolver) -> None:
         self._resolver = resolver
@@ -75,7 +79,11 @@ class RemoteWheels:
 
     @contextmanager
     def open(self, file: CandidateFile) -> Iterator[zipfile.ZipFile]:
-        """Yield a wheel as a zip file. Raises the errors of `zipfile` and of requests."""
+        """Yield a wheel as a zip file. Raises the errors of `zipfile` and of requests.
+
+        Args:
+            file: A wheel on an index. It is downloaded whole if its host supports no ranges.
+        """
         whole = partial(self._resolver.downloads.path_of, file)
         remote = RemoteFile(file.url, self._resolver.transport, self._ranges, whole, file.size)
         with closing(remote), zipfile.ZipFile(_Seekable(remote)) as archive:

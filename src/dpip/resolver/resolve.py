@@ -56,9 +56,13 @@ if TYPE_CHECKING:
 class Resolver:
     """Resolves requests, and fetches or builds the wheels of their pins. Close it after use.
 
-    `now` is used as the current time for the whole run, in seconds since the epoch. `progress` is
-    called with the numbers of facts requested and received. `transport` replaces the one that
-    `config` describes.
+    Args:
+        config: The indexes, and how to reach them.
+        cache: Keeps pages and metadata between runs.
+        directory: The folder for downloaded files and built wheels.
+        now: The current time for the whole run, in seconds since the epoch.
+        progress: Called with the numbers of facts requested and received.
+        transport: The HTTP client to use in place of the one that `config` describes.
     """
 
     def __init__(
@@ -97,8 +101,13 @@ class Resolver:
     ) -> Solution | Impossible:
         """Return the solution, or the explanation why there is none.
 
-        Raises DpipError if an index fails. `facts` are those of this run by default.
-        `on_conflict` gets the first conflict at once; hints may take seconds more.
+        Raises DpipError if an index fails.
+
+        Args:
+            request: The requirements, the target environment and the options.
+            facts: The source of pages and metadata. Default: that of this run.
+            with_hints: Whether a failure suggests what to change, which may take seconds more.
+            on_conflict: Called with the first conflict at once, before the search for hints.
         """
         facts = facts or self.facts
         try:
@@ -121,15 +130,21 @@ class Resolver:
     ) -> list[Path]:
         """Download and verify the files of pins; return their paths in `directory`, in order.
 
-        Pins without a file are skipped. `progress` is called with the total number of bytes, those
-        done, and the package. Raises DpipError; see `download_pins.py`.
+        Raises DpipError; see `download_pins.py`.
+
+        Args:
+            pins: Pins of a solution. Those without a file are skipped.
+            directory: The folder into which the files are written.
+            progress: Called with the total number of bytes, those done, and the package.
         """
         return download_pins.download(pins, directory, self.downloads, progress)
 
     def wheel(self, pin: Pin, readers: DependencyReaders | None = None) -> Path:
         """Return a pin's wheel, downloaded or built. Raises DpipError.
 
-        `readers` is given if the wheel is itself needed for a build.
+        Args:
+            pin: A pin of a solution. Unless its file is a wheel, its build backend may run.
+            readers: Those of another build, if that build needs this wheel.
         """
         file, readers = pin.file, readers or self.readers
         if not pin.has_file:

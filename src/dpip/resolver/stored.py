@@ -54,6 +54,10 @@ def solve_stored(request: ResolveRequest, facts: Facts) -> Solution | Impossible
     """Return the solution, or the explanation why there is none, without hints.
 
     `facts` must answer every question, if only with an `UnavailableFact`. Raises DpipError.
+
+    Args:
+        request: The requirements, the target environment and the options.
+        facts: The stored pages and metadata; nothing is fetched.
     """
     return run_search(request, facts, _no_fetch)
 
@@ -65,7 +69,14 @@ def _no_fetch(_needed: FactRequest) -> None:
 def locked_file(
     package: LockedPackage, page: ProjectPage, target: Target, formats: FormatControl
 ) -> CandidateFile | None:
-    """Return the file that an installer chooses for a locked package, or None if none fits."""
+    """Return the file that an installer chooses for a locked package, or None if none fits.
+
+    Args:
+        package: A package from an index, with its locked version and hashes.
+        page: The page of its project on that index.
+        target: The Python and the platform to install for.
+        formats: Whether wheels or source archives are forbidden.
+    """
     pinned = Requirement(package.name, f"=={package.version}")
     given = UserRequirement(pinned, hashes=package.hashes)
     request = ResolveRequest((given,), target, formats=formats)
@@ -80,7 +91,11 @@ def locked_file(
 class StoredProjectPage:
     """A project page in JSON (PEP 691). Raises BadAnswer.
 
-    Its links are relative to `url`, and its files name `index` as the one that lists them.
+    Args:
+        json: The uncompressed body of the page.
+        name: The normalized name of the project (PEP 503).
+        url: The URL against which relative links are resolved.
+        index: The base URL that its files name as the index that lists them.
     """
 
     def __init__(self, json: bytes, name: str, url: str, index: str) -> None:
@@ -105,7 +120,11 @@ def linked_project(
 ) -> ProjectPage | None:
     """Return a project with its files among those of --find-links; None if it has no file at all.
 
-    If the index has `listed` a file with the same name, that one is kept.
+    Args:
+        name: The normalized name of the project (PEP 503).
+        linked: The files of all projects in `--find-links`.
+        listed: The project's page on the index, if any. Its files win over linked ones with the
+            same name.
     """
     rows = [page_parser.row_of(file) for file in linked if is_file_of(file.filename, name)]
     if not rows:
@@ -122,6 +141,10 @@ def metadata_without_build(path: Path, file: CandidateFile) -> bytes:
     """Return the METADATA of a wheel or a source archive at `path`. Raises BadMetadata.
 
     Unless a source archive has `static_metadata`, a build may find other dependencies.
+
+    Args:
+        path: The archive on disk, under any name.
+        file: Its entry on the index, which gives its kind and its name.
     """
     if file.kind == "wheel":
         return wheel_metadata(path, file.filename)

@@ -79,8 +79,14 @@ def read_everything(
     """Return what a file requires of indexes, and the local projects that an install builds.
 
     The first element has all extras and groups of a project. One for each of them follows, because
-    they may exclude each other. Without a target, all environments count. Errors of single lines
-    are in `Inputs.problems`; others raise UsageError. `with_archives` keeps the URLs of archives.
+    they may exclude each other. Errors of single lines are in `Inputs.problems`; others raise
+    UsageError.
+
+    Args:
+        path: A requirements file, a script, or a project file such as pyproject.toml.
+        files: Opens the files, within its limits on their size and place.
+        target: The Python and the platform to install for; None for all environments.
+        with_archives: Whether requirements on the URLs of archives are kept.
     """
     parts: list[tuple[list[str], list[str]]] = [([], [])]
     if is_project(path):
@@ -111,7 +117,12 @@ def read_everything(
 
 
 def not_fetched(url: str, *, is_git: bool = False) -> str:
-    """Return why a package at a URL that is no archive on the web is left out."""
+    """Return why a package at a URL that is no archive on the web is left out.
+
+    Args:
+        url: Where the package is. A password in it is not shown.
+        is_git: Whether it is a git repository even if the URL does not begin with "git+".
+    """
     if is_git or url.startswith("git+"):
         return f"{without_password(url)} is a git repository, which dpip does not store"
     return f"{without_password(url)} is not from an index"
@@ -121,6 +132,10 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
     """Return what building a project requires, as far as its pyproject.toml tells.
 
     Raises BadMetadata and InvalidRequirement.
+
+    Args:
+        text: The contents of pyproject.toml; empty if the project has none.
+        where: What error messages call the file.
     """
     try:
         system = BuildSystem.of(tomllib.loads(text), where)
@@ -136,7 +151,12 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
 
 
 def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, ...]:
-    """Return what building the source archive at `path` requires. Raises DpipError."""
+    """Return what building the source archive at `path` requires. Raises DpipError.
+
+    Args:
+        path: The archive on disk, under any name.
+        filename: Its name on the index, such as "lamp-1.0.tar.gz".
+    """
     found = read_source(path, (pyproject.PROJECT_FILE,)).get(pyproject.PROJECT_FILE, b"")
     return build_requires(found.decode("utf-8", "replace"), filename)
 

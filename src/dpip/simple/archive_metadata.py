@@ -47,6 +47,9 @@ def parse_metadata(body: bytes) -> RawMetadata:
 
     Only fields of core metadata reach `parse_email`. It scans all headers once for each name, and
     follows a Content-Type into nested messages until the stack overflows.
+
+    Args:
+        body: The contents of the file, which may be malformed or empty.
     """
     keys = {key.replace("_", "-") for key in RawMetadata.__annotations__}
     # The keys of some repeated fields are plurals.
@@ -62,6 +65,11 @@ def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[by
 
     Headers are compared with the central directory as far as they are in the last bytes, or all of
     them if the archive is completely available (`whole`).
+
+    Args:
+        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+        size: The size of the whole file in bytes.
+        whole: Whether the archive is completely available.
     """
     directory = yield from zips.read_directory(size)
     yield from zips.read_members(directory, 0 if whole else directory.tail.start)
@@ -72,7 +80,12 @@ def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[by
 
 
 def is_metadata(name: str, filename: str) -> bool:
-    """Return whether a member is the METADATA file of the wheel's own project."""
+    """Return whether a member is the METADATA file of the wheel's own project.
+
+    Args:
+        name: A path in the wheel, such as "lamp-1.0.dist-info/METADATA".
+        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+    """
     folder, _, member = name.partition("/")
     stem = folder.removesuffix(".dist-info")
     if member != "METADATA" or stem == folder:
@@ -93,7 +106,12 @@ def on_disk(path: Path, read: Callable[[int], Steps[T]]) -> T:
 
 
 def read_wheel(path: Path, filename: str) -> bytes:
-    """Return METADATA of a wheel on disk, after checking all members."""
+    """Return METADATA of a wheel on disk, after checking all members.
+
+    Args:
+        path: The archive on disk, under any name.
+        filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+    """
     return on_disk(path, lambda size: wheel_metadata(filename, size, whole=True))
 
 
@@ -102,6 +120,10 @@ def release_members(path: Path, filename: str) -> Sequence[str]:
 
     Raises InvalidArchive if the file type does not match its name. Also rejects zip files with data
     descriptors: installers can read them, but the public index does not accept them.
+
+    Args:
+        path: The archive on disk, under any name.
+        filename: Its name on the index, whose suffix says what kind of archive it is.
     """
     with path.open("rb") as file:
         magic = file.read(4)
@@ -116,7 +138,11 @@ def release_members(path: Path, filename: str) -> Sequence[str]:
 
 
 def is_zip(path: Path) -> bool:
-    """Return whether a file starts like a zip file."""
+    """Return whether a file starts like a zip file.
+
+    Args:
+        path: A file on disk, of which four bytes are read.
+    """
     with path.open("rb") as file:
         return file.read(4) in {zips.LOCAL_MAGIC, zips.END_MAGIC}
 
@@ -125,6 +151,10 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
     """Return files from the top directory of a source distribution by name, if they exist.
 
     The complete archive is read, so that the result is the same as after unpacking it.
+
+    Args:
+        path: A tar or zip file on disk, under any name.
+        names: The files to return, such as "pyproject.toml", without the top directory.
     """
     limit = min(MAX_UNPACKED, max(ALWAYS_UNPACKED, path.stat().st_size * MAX_RATIO))
     if is_zip(path):
@@ -143,7 +173,12 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
 
 
 def read_metadata(path: Path, filename: str) -> bytes:
-    """Return METADATA or PKG-INFO; nothing for an odd archive, which installers may accept."""
+    """Return METADATA or PKG-INFO; nothing for an odd archive, which installers may accept.
+
+    Args:
+        path: The archive on disk, under any name.
+        filename: Its name on the index, whose suffix says what kind of archive it is.
+    """
     try:
         if filename.endswith(".whl"):
             return read_wheel(path, filename)
@@ -153,7 +188,11 @@ def read_metadata(path: Path, filename: str) -> bytes:
 
 
 def requires_python(metadata: bytes) -> str | None:
-    """Return the Python versions that METADATA or PKG-INFO requires."""
+    """Return the Python versions that METADATA or PKG-INFO requires.
+
+    Args:
+        metadata: The contents of the file, which may be malformed or empty.
+    """
     return parse_metadata(metadata).get("requires_python", "").strip() or None
 
 
@@ -198,15 +237,26 @@ class Distribution:
     """A validated distribution file. `metadata` is its METADATA or PKG-INFO."""
 
     filename: str
+    """The name of the file without a folder, such as "lamp-1.0.tar.gz"."""
     name: str
+    """The normalized name of the project (PEP 503)."""
     version: str
+    """The version in the file's name; empty if it has none."""
     is_wheel: bool
+    """False for a source distribution."""
     metadata: bytes
     requires_python: str | None
+    """The supported Python versions, such as ">=3.9"; None if it does not say."""
 
 
 def describe(path: Path, filename: str, project: str) -> Distribution:
-    """Return what is known about a file that another index has accepted, however odd it is."""
+    """Return what is known about a file that another index has accepted, however odd it is.
+
+    Args:
+        path: The archive on disk, under any name.
+        filename: Its name on that index, which gives the version.
+        project: The normalized name of the project (PEP 503).
+    """
     metadata = read_metadata(path, filename)
     version, is_wheel = version_in(filename) or "", filename.endswith(".whl")
     return Distribution(filename, project, version, is_wheel, metadata, requires_python(metadata))
@@ -237,7 +287,11 @@ def read_distribution(path: Path, filename: str) -> Distribution:
 
 
 def parse_filename(filename: str) -> tuple[str, str, bool]:
-    """Return normalized name, version, and whether it is a wheel. Raises DistributionInvalid."""
+    """Return normalized name, version, and whether it is a wheel. Raises DistributionInvalid.
+
+    Args:
+        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+    """
     if "/" in filename or "\\" in filename or "\0" in filename:
         raise DistributionInvalid(f"invalid file name {filename!r}")
     try:

@@ -92,6 +92,7 @@ class Fetched:
 
     project: Project | None
     validators: Validators
+    """What to send with the next conditional request for this page."""
     left_out: Mapping[str, str] = field(default_factory=dict)
     stale: bool = False
     is_outage: bool = field(default=False, kw_only=True)
@@ -116,6 +117,7 @@ class FileStream:
     """
 
     chunks: AsyncIterator[bytes]
+    """The bytes in order. It raises UpstreamUnavailable if the connection breaks."""
     offset: int
     size: int | None
     validators: Validators
@@ -126,18 +128,25 @@ class Range:
     """A part of a file. `size` is that of the complete file, or None."""
 
     data: bytes
+    """The bytes that the server has sent, which no hash has verified."""
     offset: int
+    """The position of the first of them in the file, counted from 0."""
     size: int | None
 
 
 class IndexClient:
     """Client for the index at a URL, including the files on its pages.
 
-    `index_url` may contain credentials; without `connection` the settings of the environment are
-    used. Sizes are bytes; `max_page_size` applies after decompression. With `own_pages_only`, a
-    page that redirects to another host does not exist: pypiserver and GitLab send the names that
-    they lack to the public index, where a stranger may own them. `retry_pause` is the seconds
-    before the second attempt of a request.
+    Args:
+        index_url: The base URL, such as "https://index.example/simple/". It may contain
+            credentials.
+        connection: Proxies and certificates. Default: those of the environment.
+        timeout: Seconds to wait for a host that does not respond.
+        max_page_size: The limit for a page in bytes, after decompression.
+        transport: An existing HTTP client, in place of `connection` and `timeout`.
+        own_pages_only: Treat a page that redirects to another host as missing. pypiserver and
+            GitLab send the names that they lack to the public index, where a stranger may own them.
+        retry_pause: Seconds before the second attempt of a request.
     """
 
     def __init__(
@@ -172,7 +181,11 @@ class IndexClient:
         await self._transport.aclose()
 
     async def project(self, name: str) -> Project:
-        """Return a project page. Raises the errors of `fetch`."""
+        """Return a project page. Raises the errors of `fetch`.
+
+        Args:
+            name: The normalized name of the project (PEP 503).
+        """
         project = (await self.fetch(name)).project
         if project is None:
             raise UpstreamInvalid(f"{self._shown(name)} sent 304 for an unconditional request")
@@ -237,6 +250,11 @@ class IndexClient:
         """Return the response for the page of a project, whatever its status.
 
         It is 304 if the page still matches `known`. Raises UpstreamUnavailable and UpstreamInvalid.
+
+        Args:
+            url: The absolute URL of the page.
+            known: The ETag and Last-Modified of the copy that the caller has, if any.
+            follow: Whether redirects are followed rather than returned.
         """
         if known is None or known.sender:
             # A page with a sender is a copy from the team's node or from a peer. An index's 304
@@ -286,6 +304,11 @@ class IndexClient:
         To resume a download, pass the validators of its first part as `known`, so that parts of
         different files are never combined. Raises FileNotFound, UpstreamUnavailable and
         UpstreamInvalid. If the connection breaks, `chunks` raises UpstreamUnavailable.
+
+        Args:
+            url: The absolute URL of the file.
+            offset: The number of bytes to skip.
+            known: The ETag and Last-Modified of the part that the caller has.
         """
         # Sizes, ranges and the hash are those of the file itself, so the server must not compress
         # it. `raw` keeps a .tar.gz intact that is labelled "Content-Encoding: gzip" regardless.
@@ -306,6 +329,10 @@ class IndexClient:
         """Return whether a file still has its validators, of which it must have one.
 
         Raises the errors of `open_file`.
+
+        Args:
+            url: The absolute URL of the file.
+            known: The ETag and Last-Modified of the copy that the caller has.
         """
         # Not HEAD, for which signed links are not valid. Not If-Modified-Since, to which a host
         # answers 304 after an older file has been put back.
@@ -318,7 +345,12 @@ class IndexClient:
             return known != Validators() and _validators(_headers(response)) == known
 
     async def read(self, url: str, limit: int) -> bytes:
-        """Return a small resource. Raises UpstreamInvalid if it exceeds `limit` bytes."""
+        """Return a small resource. Raises UpstreamInvalid if it exceeds `limit` bytes.
+
+        Args:
+            url: The absolute URL of the file.
+            limit: The most bytes to hold in memory.
+        """
 
         async def attempt() -> bytes:
             async with self.open_file(url) as stream:
@@ -331,11 +363,21 @@ class IndexClient:
 
         Raises UpstreamInvalid if the server does not support it, so that the complete file is never
         downloaded.
+
+        Args:
+            url: The absolute URL of the file.
+            length: The number of bytes; a shorter file is returned whole.
         """
         return await self._retry(lambda: self._read_range(url, f"bytes=-{length}", length))
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
-        """Return `length` bytes from `offset` on, or fewer at the end of the file."""
+        """Return `length` bytes from `offset` on, or fewer at the end of the file.
+
+        Args:
+            url: The absolute URL of the file.
+            offset: The position of the first byte, counted from 0.
+            length: The number of bytes, at least 1.
+        """
         span = f"bytes={offset}-{offset + length - 1}"
         return await self._retry(lambda: self._read_range(url, span, length))
 
@@ -385,6 +427,14 @@ async def ask(
 
     Raises NoResponse for everything that keeps an answer from arriving, and UpstreamInvalid for a
     redirect that is not followed. What the caller raises between goes through untouched.
+
+    Args:
+        transport: The HTTP client, which has the connections and the credentials.
+        url: The absolute URL to request.
+        headers: Request headers by name.
+        data: The body of a POST; None for a GET.
+        raw: Whether this downloads a file, which is not decompressed and waits for a free slot.
+        follow: Whether redirects are followed.
     """
     async with contextlib.AsyncExitStack() as stack:
         with _mapped_errors(url, NoResponse):
@@ -396,7 +446,12 @@ async def ask(
 
 
 async def body(response: aiohttp.ClientResponse, url: str) -> AsyncIterator[bytes]:
-    """Yield the body in pieces. Raises UpstreamUnavailable where it breaks off."""
+    """Yield the body in pieces. Raises UpstreamUnavailable where it breaks off.
+
+    Args:
+        response: An open response from `ask`.
+        url: The URL that error messages name.
+    """
     with _mapped_errors(url):
         async for piece in response.content.iter_chunked(PIECE):
             yield piece
@@ -436,7 +491,13 @@ def _mapped_errors(
 
 
 async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
-    """Return the page in a response with the status 200. Raises UpstreamInvalid."""
+    """Return the page in a response with the status 200. Raises UpstreamInvalid.
+
+    Args:
+        response: A project page in JSON or HTML. A large one is decoded in a thread.
+        name: The normalized name of the project (PEP 503).
+        index_url: The base URL of the index that was asked.
+    """
     try:
         if len(response.body) <= QUICK:
             project = response.decode(name)
@@ -450,7 +511,13 @@ async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
 
 
 def received(response: PageResponse, known: Validators | None, index_url: str) -> Fetched:
-    """Return a response with the status 200 or 304, without decoding it."""
+    """Return a response with the status 200 or 304, without decoding it.
+
+    Args:
+        response: The index's response for a project page.
+        known: The validators that the request had, which remain valid after a 304.
+        index_url: The base URL of the index that was asked.
+    """
     # A 304 need not repeat all validators, and has no body to make one up from.
     is_unchanged = response.status == 304
     validators = known if is_unchanged and known else _page_validators(response)
@@ -460,12 +527,20 @@ def received(response: PageResponse, known: Validators | None, index_url: str) -
 
 
 def is_retryable(error: DpipError) -> bool:
-    """Return whether an error is temporary and short enough to retry while a client is waiting."""
+    """Return whether an error is temporary and short enough to retry while a client is waiting.
+
+    Args:
+        error: The failure of a request; its `retry_after` decides.
+    """
     return error.retry_after is not None and error.retry_after <= MAX_PAUSE
 
 
 def metadata_url(url: str) -> str:
-    """Return the URL of a distribution's metadata file (PEP 658)."""
+    """Return the URL of a distribution's metadata file (PEP 658).
+
+    Args:
+        url: The URL of the distribution. Its query is kept, and its fragment is dropped.
+    """
     # The suffix belongs to the path: before the signature of a signed link, and without the hash.
     location, mark, query = url.partition("#")[0].partition("?")
     return f"{location}.metadata{mark}{query}"

@@ -28,7 +28,11 @@ Release = tuple["NormalizedName", Version]
 
 
 def release_of(filename: str) -> Release | None:
-    """Return project and version of a wheel or sdist by its name, or None for other files."""
+    """Return project and version of a wheel or sdist by its name, or None for other files.
+
+    Args:
+        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+    """
     try:
         if filename.endswith(".whl"):
             name, version, *_ = parse_wheel_filename(filename)
@@ -40,7 +44,11 @@ def release_of(filename: str) -> Release | None:
 
 
 def parse_version(text: str) -> Version | None:
-    """Return a version, which is equal for all its spellings; None if it is invalid."""
+    """Return a version, which is equal for all its spellings; None if it is invalid.
+
+    Args:
+        text: A version (PEP 440), such as "1.0" or "v1.0.0".
+    """
     try:
         return Version(text)
     except InvalidVersion:
@@ -48,7 +56,12 @@ def parse_version(text: str) -> Version | None:
 
 
 def is_distribution_of(filename: str, project: str) -> bool:
-    """Return whether installers may take a file for a wheel or sdist of a normalized project."""
+    """Return whether installers may take a file for a wheel or sdist of a normalized project.
+
+    Args:
+        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+        project: The normalized name of the project (PEP 503).
+    """
     is_archive = is_safe_filename(filename) and filename.endswith((".whl", *SDIST_SUFFIXES))
     return is_archive and re.match(rf"{re.escape(project)}-v?\d", normalize(filename)) is not None
 
@@ -58,6 +71,9 @@ def release_key(filename: str) -> Hashable:
 
     A release has one wheel for each build number and set of tags, and one sdist, whatever its
     format.
+
+    Args:
+        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
     """
     if not filename.endswith(".whl"):
         return release_of(filename) or filename
@@ -73,6 +89,10 @@ def is_safe_filename(name: str) -> bool:
 
 
 def are_safe_filenames(names: Sequence[str]) -> bool:
-    """Return whether all names are safe. For thousands, this takes a fifth of the time."""
+    """Return whether all names are safe. For thousands, this takes a fifth of the time.
+
+    Args:
+        names: The file names of a page, without percent-encoding.
+    """
     lines = "".join([f"{name}\n" for name in names])
     return lines.count("\n") == len(names) and _ALL_SAFE.fullmatch(lines) is not None

@@ -48,7 +48,11 @@ def is_valid_filename(filename: str) -> bool:
 
 
 def are_valid_filenames(names: Sequence[str]) -> bool:
-    """Return whether all names are valid. For thousands, this takes a fraction of the time."""
+    """Return whether all names are valid. For thousands, this takes a fraction of the time.
+
+    Args:
+        names: The file names of a page, without percent-encoding.
+    """
     joined = "".join(names).encode("utf-8", "replace")
     return (
         all(names)
@@ -68,7 +72,11 @@ def versions_of(files: Iterable[File]) -> tuple[str, ...]:
 
 
 def version_in(filename: str) -> str | None:
-    """Return the version in the name of a wheel or sdist, or None for other names."""
+    """Return the version in the name of a wheel or sdist, or None for other names.
+
+    Args:
+        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+    """
     if filename.endswith(".whl"):
         parts = filename[:-4].split("-")
         return parts[1] if len(parts) in {5, 6} else None
@@ -92,14 +100,18 @@ class File(msgspec.Struct, frozen=True, gc=False):
     """
 
     filename: str
+    """The name of the file without a folder, such as "lamp-1.0.tar.gz"."""
     url: str
     hashes: dict[str, str] = {}
+    """Hexadecimal digests by algorithm, such as "sha256"; may be empty."""
     requires_python: str | None = None
+    """The supported Python versions, such as ">=3.9"; None if the index does not say."""
     size: int | None = None
     upload_time: str | None = None
     yanked: str | None = None
     core_metadata: dict[str, str] | None = None
     gpg_sig: bool | None = None
+    """Whether a signature is at the URL plus ".asc"; None if the index does not say."""
     provenance: str | None = None
     unreadable: bool = False
 
@@ -120,6 +132,7 @@ class Namespace:
     """A reserved prefix of project names (PEP 752). `owned`: its owner owns the project, too."""
 
     name: str
+    """The prefix, such as "acme" for "acme-tool"."""
     owned: bool
 
 
@@ -134,7 +147,9 @@ class Project:
     """
 
     name: str
+    """The name of the project, which an index may not have normalized."""
     files: tuple[File, ...] = ()
+    """The files of all versions, in the order of the page."""
     versions: tuple[str, ...] = ()
     status: str = "active"
     status_reason: str | None = None
@@ -151,7 +166,12 @@ class Project:
 
 
 def with_files(project: Project, files: Iterable[File]) -> Project:
-    """Return a page with some of its files, and only their versions."""
+    """Return a page with some of its files, and only their versions.
+
+    Args:
+        project: The page whose name, status and serial are kept.
+        files: The files that replace its own.
+    """
     kept = tuple(files)
     return replace(project, files=kept, versions=versions_of(kept))
 
@@ -160,6 +180,10 @@ def keep_yanked(page: Project, other: Project) -> Project:
     """Return `page` with those files yanked, too, that are yanked on another copy of it.
 
     Copies with the same serial may differ, because caches in front of an index return old pages.
+
+    Args:
+        page: The copy whose files are returned.
+        other: The copy whose yanks are added, by file name.
     """
     # The serial says nothing about a file that a snapshot or a followed index has added.
     of_index = (file for file in other.files if not file.url.startswith("ipfs://"))
@@ -179,6 +203,7 @@ class ProjectEntry:
 
     name: str
     last_serial: int | None = None
+    """The index's number for the last change of the project; None if it has none."""
 
     @property
     def key(self) -> str:

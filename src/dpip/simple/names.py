@@ -8,12 +8,20 @@ _SEPARATORS = re.compile(r"[-_.]+")
 
 
 def normalize(name: str) -> str:
-    """Return the normalized form of a project name (PEP 503)."""
+    """Return the normalized form of a project name (PEP 503).
+
+    Args:
+        name: Any spelling, such as "Desk_Lamp" for "desk-lamp". It is not validated.
+    """
     return _SEPARATORS.sub("-", name).lower()
 
 
 def project_from_filename(filename: str) -> str | None:
-    """Return the normalized project name of a wheel or sdist file name, None for other files."""
+    """Return the normalized project name of a wheel or sdist file name, None for other files.
+
+    Args:
+        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+    """
     if filename.endswith(".whl"):
         return normalize(filename.partition("-")[0])
     for suffix in (".tar.gz", ".zip"):

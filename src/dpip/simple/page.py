@@ -60,6 +60,7 @@ class LockedFiles:
     """
 
     hashes: frozenset[str] = frozenset()
+    """In hexadecimal, without the name of the algorithm."""
     are_public: bool = False
 
 
@@ -82,8 +83,10 @@ class PageRequest:
     name: str
     freshness: Freshness = Freshness.RECENT
     purpose: Purpose = Purpose.INSPECT
+    """Whether the client installs from the page, locks it, or only inspects it."""
     confirmed_since: float | None = None
     locked: LockedFiles = LockedFiles()
+    """The hashes in the client's lock file, by which deleted files are put back."""
     is_anonymous: bool = False
     prefers_unyanked: bool = False
 
@@ -93,8 +96,11 @@ class Validators:
     """ETag and Last-Modified headers of a response, and its `PageResponse.sender`."""
 
     etag: str | None = None
+    """As the server sent it, with its quotes; None if it sent none."""
     last_modified: str | None = None
+    """An HTTP date as the server sent it; None if it sent none."""
     sender: str = ""
+    """Who has passed the response on; empty if it came from the index itself."""
 
 
 class PageResponse(msgspec.Struct, frozen=True):
@@ -105,10 +111,15 @@ class PageResponse(msgspec.Struct, frozen=True):
 
     url: str
     status: int
+    """The HTTP status code, which may be that of an error."""
     headers: dict[str, str]
+    """Values by lower-case name."""
     body: bytes = b""
+    """Empty for a response such as 304."""
     accepts_json: bool = True
+    """Whether the request accepted JSON (PEP 691)."""
     has_login: bool = False
+    """Whether the request had credentials."""
     cookies: tuple[str, ...] = ()
     """The Set-Cookie headers. They are for one client, and are never stored."""
     sender: str = ""
@@ -186,8 +197,10 @@ class WithheldRelease(NamedTuple):
     """A release of which rules have left no file on a page. `reason` is one line for the user."""
 
     version: str
+    """The version of the release, such as "3.1"."""
     reason: str
     upload_time: str | None
+    """In ISO 8601 and UTC; None if the index does not say."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +208,9 @@ class Page:
     """The answer to a `PageRequest`."""
 
     name: str
+    """The normalized name of the project (PEP 503)."""
     content: PageContent
+    """The project's files, which are decoded only when something needs them."""
     index_url: str = ""
     """The cached index that has the page; empty for the node's own."""
     is_stale: bool = False
@@ -222,7 +237,12 @@ class Page:
         return await asyncio.to_thread(lambda: self.content.project)
 
     def filtered(self, change: Callable[[Project], Project], key: Hashable) -> Page:
-        """Return this page with a changed project. Equal keys must mean the same change."""
+        """Return this page with a changed project. Equal keys must mean the same change.
+
+        Args:
+            change: Returns the project as the client is to see it; called only when that is needed.
+            key: Identifies the change in the caches of rendered pages.
+        """
         return replace(self, content=_FilteredContent(self.content, change, key), is_filtered=True)
 
 
@@ -247,7 +267,12 @@ class PageFilter(Protocol):
     """Decides which files of a page a client is offered."""
 
     async def apply(self, page: Page, request: PageRequest) -> Page:
-        """Return `page.filtered(…)`, or the same content if there is nothing to change."""
+        """Return `page.filtered(…)`, or the same content if there is nothing to change.
+
+        Args:
+            page: The page as the earlier filters have left it.
+            request: The project, how current its page must be, and what the client needs it for.
+        """
         ...
 
 
@@ -255,7 +280,11 @@ class PageSource(Protocol):
     """The pages that a server answers with."""
 
     async def get(self, request: PageRequest) -> Page:
-        """Return a page. Raises ProjectNotFound, UpstreamUnavailable and UpstreamInvalid."""
+        """Return a page. Raises ProjectNotFound, UpstreamUnavailable and UpstreamInvalid.
+
+        Args:
+            request: The project, how current its page must be, and what the client needs it for.
+        """
         ...
 
     def projects(self) -> AsyncIterator[ProjectEntry]:

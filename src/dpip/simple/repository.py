@@ -133,7 +133,12 @@ class ForbiddenAddress(UpstreamInvalid):
 
 
 def status_of(error: DpipError) -> int:
-    """Return the HTTP status for an error."""
+    """Return the HTTP status for an error.
+
+    Args:
+        error: Any failure. Without a status of its own, it gets 502 if another server is at fault,
+            and else 500.
+    """
     # pip, uv and poetry retry after a 503.
     if isinstance(error, UpstreamUnavailable) and error.retry_after is not None:
         return 503
@@ -154,6 +159,7 @@ class WholeFile:
     """
 
     archive: StoredArchive
+    """Where the store has its bytes."""
     edition: int = 0
 
     @property
@@ -175,6 +181,7 @@ class ArrivingFile:
     chunks: AsyncIterator[bytes]
     size: int | None
     sha256: str
+    """The hash that the file is expected to have, in hexadecimal."""
     edition: int = 0
     resumable: bool = True
 
@@ -188,6 +195,7 @@ class UnstoredFile:
     """
 
     size: int
+    """The size of the whole file in bytes."""
     read: Callable[[int, int], Awaitable[bytes]] | None
 
 
@@ -195,24 +203,53 @@ class FileSource(Protocol):
     """Source of distribution files, by SHA-256."""
 
     def whole(self, sha256: str, filename: str) -> WholeFile | None:
-        """Return the file if it is stored. Does not block for long, never raises."""
+        """Return the file if it is stored. Does not block for long, never raises.
+
+        Args:
+            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
+                hexadecimal.
+            filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+        """
         ...
 
     async def open(self, sha256: str, filename: str) -> WholeFile | ArrivingFile:
-        """Return the file, and download it if necessary. Concurrent requests share one download."""
+        """Return the file, and download it if necessary. Concurrent requests share one download.
+
+        Args:
+            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
+                hexadecimal.
+            filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+        """
         ...
 
     async def unstored(self, sha256: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
         """Return a file to read parts of it without a download; None if `open` should handle it.
 
-        Unless `must_ask`, the host is asked only if the size is not known. Raises its errors.
+        Raises the errors of the host.
+
+        Args:
+            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
+                hexadecimal.
+            filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+            must_ask: Whether to ask the host even if the size is known.
         """
         ...
 
     async def metadata(self, sha256: str, filename: str) -> bytes:
-        """Return the METADATA file of a wheel (PEP 658) without downloading the wheel."""
+        """Return the METADATA file of a wheel (PEP 658) without downloading the wheel.
+
+        Args:
+            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
+                hexadecimal.
+            filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+        """
         ...
 
     def is_metadata_verified(self, sha256: str) -> bool:
-        """Return whether the metadata is from the wheel itself, or has the hash on its page."""
+        """Return whether the metadata is from the wheel itself, or has the hash on its page.
+
+        Args:
+            sha256: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
+                hexadecimal.
+        """
         ...

@@ -40,12 +40,20 @@ _UPLOADS = "+"
 
 
 def uploads_of(project: str) -> str:
-    """Return the name of the private page that has the uploads of an extended project."""
+    """Return the name of the private page that has the uploads of an extended project.
+
+    Args:
+        project: The normalized name of the project (PEP 503).
+    """
     return project + _UPLOADS
 
 
 def project_of(page: str) -> str:
-    """Return the project that a page belongs to: its name, unless that is from `uploads_of`."""
+    """Return the project that a page belongs to: its name, unless that is from `uploads_of`.
+
+    Args:
+        page: A normalized project name, or a result of `uploads_of`.
+    """
     return page.removesuffix(_UPLOADS)
 
 
@@ -58,8 +66,11 @@ class Routes:
     """
 
     names: Mapping[str, str] = field(default_factory=dict)
+    """The source of each exact name, such as "private" or the URL of an index."""
     prefixes: Mapping[str, str] = field(default_factory=dict)
+    """The source of each prefix, which is written "acme" for the pattern "acme-*"."""
     default: str = DEFAULT_SOURCE
+    """The source of all names that match neither."""
 
     @classmethod
     def from_patterns(cls, patterns: Mapping[str, str]) -> Routes:
@@ -67,6 +78,9 @@ class Routes:
 
         `acme-*` includes `acme` itself. `*` sets the default. Raises UsageError for invalid
         patterns, and for two spellings of a pattern with different sources.
+
+        Args:
+            patterns: Sources by name or prefix, in any spelling.
         """
         default = DEFAULT_SOURCE
         names: dict[str, str] = {}
@@ -82,7 +96,11 @@ class Routes:
         return cls(names, prefixes, default)
 
     def source_of(self, name: str) -> str:
-        """Return the only source for a normalized name."""
+        """Return the only source for a normalized name.
+
+        Args:
+            name: The normalized name of the project (PEP 503).
+        """
         exact = self.names.get(name)
         if exact is not None:
             return exact
@@ -98,7 +116,11 @@ class Routes:
         return self.default
 
     def extends(self, name: str) -> bool:
-        """Return whether a project comes from upstream, and may have uploads beside its files."""
+        """Return whether a project comes from upstream, and may have uploads beside its files.
+
+        Args:
+            name: The normalized name of the project (PEP 503).
+        """
         return uploads_of(name) in self.names and self.source_of(name) == DEFAULT_SOURCE
 
     def patterns(self) -> dict[str, str]:
@@ -132,6 +154,10 @@ async def routed_entries(
     """Merge project lists, sorted by name.
 
     Each source adds only the projects that are routed to it.
+
+    Args:
+        routes: Decides the one source of each name.
+        sources: The project list of each source, already sorted by normalized name.
     """
     async with contextlib.AsyncExitStack() as stack:
         waiting = []
@@ -161,7 +187,12 @@ async def _own(
 
 
 def normalize_route(pattern: str, source: str) -> tuple[str, str]:
-    """Return a normalized row of the routing table. Raises UsageError."""
+    """Return a normalized row of the routing table. Raises UsageError.
+
+    Args:
+        pattern: A name such as "tool", a prefix such as "acme-*", or "*".
+        source: "upstream", "private" or the URL of an index.
+    """
     if _UPLOADS in pattern:
         raise _invalid(pattern)
     Routes.from_patterns({pattern: source})
@@ -176,7 +207,11 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
 
 
 def shown_routes(table: Mapping[str, str]) -> dict[str, str]:
-    """Return a routing table for people: sorted, without logins, and with `EXTENDED`."""
+    """Return a routing table for people: sorted, without logins, and with `EXTENDED`.
+
+    Args:
+        table: Sources by pattern, such as `{"acme-*": "private"}`.
+    """
     return {
         pattern: EXTENDED if uploads_of(pattern) in table else without_credentials(source)
         for pattern, source in sorted(table.items())
@@ -185,12 +220,22 @@ def shown_routes(table: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_of_team(pattern: str, team: Routes) -> bool:
-    """Return whether the routes of a team take all the names that a normalized pattern covers."""
+    """Return whether the routes of a team take all the names that a normalized pattern covers.
+
+    Args:
+        pattern: A name such as "tool", a prefix such as "acme-*", or "*".
+        team: The routing table that the team's node has sent.
+    """
     return source_of_pattern(team, pattern) == TEAM
 
 
 def source_of_pattern(routes: Routes, pattern: str) -> str:
-    """Return the source of the names below a normalized pattern that have no closer route."""
+    """Return the source of the names below a normalized pattern that have no closer route.
+
+    Args:
+        routes: The routing table to look in.
+        pattern: A name such as "tool", a prefix such as "acme-*", or "*".
+    """
     if pattern == _ANY:
         return routes.default
     if not pattern.endswith(_ANY):
@@ -199,7 +244,12 @@ def source_of_pattern(routes: Routes, pattern: str) -> str:
 
 
 def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str, str]:
-    """Return a routing table with the team's routes, and without own ones for the team's names."""
+    """Return a routing table with the team's routes, and without own ones for the team's names.
+
+    Args:
+        own: This home's sources by normalized pattern, such as `{"acme-*": "private"}`.
+        team: The team's table, in the same form.
+    """
     routes = Routes.from_patterns(team)
     kept = {pattern: own[pattern] for pattern in own if not is_of_team(pattern, routes)}
     own_routes = Routes.from_patterns(kept)

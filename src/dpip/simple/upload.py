@@ -60,17 +60,29 @@ class UploadForm:
     """A parsed form: text fields, and name, size and SHA-256 of the file."""
 
     fields: dict[str, list[str]] = field(default_factory=dict)
+    """The values of each text field, in order, because a field may be repeated."""
     filename: str = ""
+    """The name that the client has given the file."""
     size: int = 0
+    """The number of bytes of the file that were received."""
     sha256: str = ""
+    """The SHA-256 of those bytes in hexadecimal."""
 
     def first(self, name: str) -> str:
-        """Return the first value of a field, or an empty string."""
+        """Return the first value of a field, or an empty string.
+
+        Args:
+            name: The name of a text field, such as "version" or ":action".
+        """
         return self.fields.get(name, [""])[0]
 
 
 def boundary_of(content_type: str) -> bytes:
-    """Return the boundary of a multipart/form-data content type. Raises UploadInvalid."""
+    """Return the boundary of a multipart/form-data content type. Raises UploadInvalid.
+
+    Args:
+        content_type: The value of the header, such as "multipart/form-data; boundary=abc".
+    """
     message = Message()
     message["Content-Type"] = content_type
     boundary = message.get_boundary()
@@ -86,6 +98,12 @@ async def read_form(
 
     Raises UploadInvalid if the form is malformed or truncated, and UploadTooLarge if a limit is
     exceeded.
+
+    Args:
+        body: The request's body, in pieces of any size.
+        content_type: The value of the header, which has the boundary.
+        into: The file to create or overwrite. The caller deletes it, also after an error.
+        max_file_size: The limit for the file, in bytes.
     """
     with into.open("wb") as out:
         reader = _Reader(out, max_file_size)
@@ -214,10 +232,16 @@ class TokenPermissions:
     """Permissions of a token: normalized names and prefixes for uploads, or None for all."""
 
     owner: str
+    """The name under which uploads with this token are recorded."""
     projects: frozenset[str] | None = None
+    """Patterns such as "tool" and "acme-*"."""
 
     def covers(self, project: str) -> bool:
-        """Return whether the token is valid for a project."""
+        """Return whether the token is valid for a project.
+
+        Args:
+            project: The name of the project, in any spelling.
+        """
         if self.projects is None:
             return True
         routes = Routes.from_patterns(dict.fromkeys(self.projects, PRIVATE))
@@ -232,11 +256,16 @@ class Upload:
     """
 
     distribution: Distribution
+    """The name, version and metadata that were read from the file."""
     path: Path
     size: int
+    """The size of the whole file in bytes."""
     sha256: str
+    """The SHA-256 of the file in hexadecimal."""
     owner: str
+    """The owner of the token that was used."""
     attestations: str | None = None
+    """A JSON list of attestations (PEP 740); None if the client sent none."""
     is_named: bool = False
 
 
@@ -247,6 +276,9 @@ class TokenStore(Protocol):
         """Return the permissions of a token, or None if it is invalid.
 
         Compares in constant time.
+
+        Args:
+            secret: The token as the client has sent it, from `token_from_header`.
         """
         ...
 
@@ -259,12 +291,19 @@ class UploadReceiver(Protocol):
 
         Uploading the same file again succeeds. Raises FileExists if the name has other content, and
         UploadForbidden if the project belongs to another source.
+
+        Args:
+            upload: The result of `check`, whose temporary file may be moved.
         """
         ...
 
 
 def token_from_header(authorization: str) -> str | None:
-    """Return the token from an Authorization header: Basic `__token__:TOKEN`, or Bearer."""
+    """Return the token from an Authorization header: Basic `__token__:TOKEN`, or Bearer.
+
+    Args:
+        authorization: The value of the header with its scheme; empty if there is none.
+    """
     scheme, _, value = authorization.partition(" ")
     if scheme.lower() == "bearer":
         return value.strip() or None
@@ -281,6 +320,11 @@ def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
     """Validate an upload: form, file name and metadata must agree.
 
     Raises UploadInvalid, and UploadForbidden if the token is not valid for the project.
+
+    Args:
+        form: The result of `read_form`.
+        path: The file that `read_form` has written.
+        grant: The permissions of the client's token.
     """
     if form.first(":action") not in {"", "file_upload"}:
         raise UploadInvalid(f"unknown action {form.first(':action')!r}")

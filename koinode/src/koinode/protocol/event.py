@@ -28,23 +28,42 @@ class Event(WireModel):
     """A RID, a manifest or a bundle with an event type attached."""
 
     rid: RID
+    """The identifier of the object, such as `orn:example.note:1`."""
     event_type: EventType
+    """NEW, UPDATE or FORGET."""
     manifest: Manifest | None = None
+    """The time and hash of the announced version; None if the event has only a RID."""
     contents: dict[str, Any] | None = None
+    """The object's data as JSON values; None if the event does not carry it."""
 
     @classmethod
     def from_bundle(cls, event_type: EventType, bundle: Bundle) -> Event:
-        """Return the event that carries a whole bundle."""
+        """Return the event that carries a whole bundle.
+
+        Args:
+            event_type: NEW, UPDATE or FORGET.
+            bundle: The manifest and the contents of an object.
+        """
         return cls(bundle.rid, event_type, bundle.manifest, bundle.contents)
 
     @classmethod
     def from_manifest(cls, event_type: EventType, manifest: Manifest) -> Event:
-        """Return the event that carries a manifest only."""
+        """Return the event that carries a manifest only.
+
+        Args:
+            event_type: NEW, UPDATE or FORGET.
+            manifest: The RID, time and hash of one version of an object.
+        """
         return cls(manifest.rid, event_type, manifest)
 
     @classmethod
     def from_rid(cls, event_type: EventType, rid: RID) -> Event:
-        """Return the event that carries a RID only."""
+        """Return the event that carries a RID only.
+
+        Args:
+            event_type: NEW, UPDATE or FORGET.
+            rid: The identifier of the object, such as `orn:example.note:1`.
+        """
         return cls(rid, event_type)
 
     @property

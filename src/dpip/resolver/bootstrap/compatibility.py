@@ -27,10 +27,15 @@ class PlatformTag(NamedTuple):
     version: tuple[int, ...] = ()
     """Of the C library, or of macOS."""
     machine: str = ""
+    """The architecture, such as "x86_64"; empty if `system` is the whole tag."""
 
     @classmethod
     def parse(cls, tag: str) -> PlatformTag:
-        """Split a tag such as manylinux_2_17_x86_64."""
+        """Split a tag such as manylinux_2_17_x86_64.
+
+        Args:
+            tag: One platform tag, not a set that is joined by dots.
+        """
         match = re.fullmatch(r"(manylinux|musllinux|macosx)_(\d+)_(\d+)_(.+)", tag)
         if match:
             return cls(match[1], (int(match[2]), int(match[3])), match[4])
@@ -40,7 +45,11 @@ class PlatformTag(NamedTuple):
         return cls(system, (), machine) if system == "linux" else cls(tag)
 
     def supports(self, needed: PlatformTag) -> bool:
-        """Return whether a machine with this tag runs wheels with another one."""
+        """Return whether a machine with this tag runs wheels with another one.
+
+        Args:
+            needed: The platform tag of the wheel.
+        """
         if needed.system == "any":
             return True
         is_linux = needed.system == "linux" and self.system.endswith("linux")

@@ -54,7 +54,13 @@ class AnonymousClient:
         self._context: ssl.SSLContext | None = None
 
     def open(self, url: str, timeout: float, headers: dict[str, str] | None = None) -> IO[bytes]:
-        """Return the body of a successful response. Raises one of NETWORK_ERRORS."""
+        """Return the body of a successful response. Raises one of NETWORK_ERRORS.
+
+        Args:
+            url: The absolute URL, without credentials.
+            timeout: Seconds to wait for the connection, and for each read.
+            headers: Additional request headers, such as Range.
+        """
         request = urllib.request.Request(url, None, {"User-Agent": "dpip", **(headers or {})})
         context = self._tls_context() if url.startswith("https:") else None
         opener = urllib.request.build_opener(_TlsHandler(context))

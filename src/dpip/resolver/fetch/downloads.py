@@ -223,7 +223,11 @@ def _resumes(response: Response, have: int) -> bool:
 
 
 def hash_of(path: Path) -> str:
-    """Return the SHA-256 of a file in hexadecimal."""
+    """Return the SHA-256 of a file in hexadecimal.
+
+    Args:
+        path: A file of any size; it is read in pieces.
+    """
     with path.open("rb") as file:
         return file_digest(file, "sha256").hexdigest()
 

@@ -86,6 +86,11 @@ def _from_html(body: bytes, url: str) -> list[FileRow]:
 
 
 def is_file_of(filename: str, name: str) -> bool:
-    """Return whether a file is a wheel or a source archive of a normalized project name."""
+    """Return whether a file is a wheel or a source archive of a normalized project name.
+
+    Args:
+        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+        name: The normalized name of the project (PEP 503).
+    """
     wheel = wheel_name(filename)
     return wheel.name == name if wheel else sdist_version(filename, name) is not None

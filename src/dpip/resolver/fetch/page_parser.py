@@ -83,7 +83,11 @@ decode = msgspec.msgpack.Decoder(ParsedPage).decode
 
 
 def is_standard(content_type: str) -> bool:
-    """Return whether pip reads a page with this Content-Type. `parse` forgives others."""
+    """Return whether pip reads a page with this Content-Type. `parse` forgives others.
+
+    Args:
+        content_type: The value of the header, in any case and with any parameters.
+    """
     return content_type.lower().startswith(_STANDARD_TYPES)
 
 

@@ -45,9 +45,14 @@ class EarlierLock(msgspec.Struct, frozen=True):
     """The pins of an output file."""
 
     pins: tuple[EarlierPin, ...] = ()
+    """In the order of the file. A universal lock may have several for one project."""
 
     def without(self, upgraded: Collection[str]) -> EarlierLock:
-        """Return the lock without the pins of some projects."""
+        """Return the lock without the pins of some projects.
+
+        Args:
+            upgraded: The normalized names of the projects that may get another version.
+        """
         # The packages of one repository are made for each other, so they move together.
         moved = {pin.commit for pin in self.pins if pin.name in upgraded} - {""}
         kept = (pin for pin in self.pins if pin.name not in upgraded and pin.commit not in moved)
@@ -67,7 +72,13 @@ class EarlierLock(msgspec.Struct, frozen=True):
 
 
 def read(text: str, form: str, environ: Mapping[str, str]) -> EarlierLock:
-    """Read a lock file in one of the output formats. Raises ValueError if it is invalid."""
+    """Read a lock file in one of the output formats. Raises ValueError if it is invalid.
+
+    Args:
+        text: The contents of the file; an empty one has no pins.
+        form: "requirements", "pylock" or "json".
+        environ: The environment variables, for references such as `${TOKEN}`.
+    """
     if form == "requirements" or not text.strip():
         pins = list(_of_requirements(text, environ))
     else:

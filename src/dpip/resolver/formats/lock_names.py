@@ -17,10 +17,18 @@ LOCK_FILES = {
 
 
 def format_of(filename: str) -> str:
-    """Return the format of a lock file by its name; "" if it is none."""
+    """Return the format of a lock file by its name; "" if it is none.
+
+    Args:
+        filename: The name without its folder, such as "uv.lock" or "pylock.dev.toml".
+    """
     return next((form for pattern, form in LOCK_FILES.items() if fnmatch(filename, pattern)), "")
 
 
 def is_lock(filename: str) -> bool:
-    """Return whether a file is a lock file by its name."""
+    """Return whether a file is a lock file by its name.
+
+    Args:
+        filename: The name without its folder, such as "uv.lock" or "pylock.dev.toml".
+    """
     return bool(format_of(filename))

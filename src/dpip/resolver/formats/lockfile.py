@@ -36,7 +36,12 @@ def requirements(
 ) -> str:
     """Return `name==version` lines, each followed by a comment with what requires or limits it.
 
-    `given` are the user's requirements, whose `--config-settings` are kept.
+    Args:
+        solution: A solution that `portable` has prepared for writing.
+        hashes: Whether to add `--hash` options.
+        annotate: Whether to write the comments.
+        constraints: The user's constraints, whose files the comments name.
+        given: The user's requirements, whose `--config-settings` are kept.
     """
     limits: dict[str, set[str]] = {}
     for each in constraints:
@@ -93,6 +98,10 @@ def as_json(solution: Solution, *, all_files: bool = False) -> str:
     """Return the solution as a JSON object. `version` is that of the format.
 
     Fields may only be added, and docs/reference/resolve-json.md describes each.
+
+    Args:
+        solution: A solution that `portable` has prepared for writing.
+        all_files: Whether each package lists all its files, besides the one to install.
     """
     packages = [_package(pin, all_files=all_files) for pin in solution.pins]
     body: dict[str, Any] = {"version": 1, "packages": packages}

@@ -37,8 +37,12 @@ def portable(
 ) -> Solution:
     """Return a solution whose files have the URL or path to write, in place of their real URL.
 
-    Paths start at the working directory. `lock_folder` is for pylock.toml, whose paths start at its
-    folder and are never URLs.
+    Args:
+        solution: The result of `Resolver.solve`.
+        inputs: The inputs of that run, which know how the user wrote each location.
+        environ: The environment variables, whose values in URLs are written as `${NAME}` again.
+        lock_folder: The folder of a pylock.toml, whose paths start there and are never URLs. With
+            None, paths start at the working directory.
     """
     indexes = [*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)]
     # Logins are not part of the URLs of files, and a user name may be any short word.
@@ -137,8 +141,12 @@ def requirement_text(pin: Pin) -> str:
 def index_options(solution: Solution, inputs: Inputs, named: Sequence[str]) -> str:
     """Return the lines of a requirements file that say where its packages are found.
 
-    These are the places in the input files, and the indexes of sources. `named` replaces the
-    indexes of the input files; the last one is the main index.
+    These are the places in the input files, and the indexes of sources.
+
+    Args:
+        solution: The result of `Resolver.solve`.
+        inputs: The options that were read from the input files.
+        named: URLs that replace the indexes of the input files; the last one is the main index.
     """
     lines = list(dict.fromkeys(_index_options(solution, inputs, named)))
     return "\n".join([*lines, "\n"]) if lines else ""

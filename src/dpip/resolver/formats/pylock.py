@@ -24,7 +24,12 @@ CREATED_BY = "dpip"
 
 
 def render(solution: Solution, *, requires_python: str = "") -> str:
-    """Return a `portable` solution, whose files all have a SHA-256, as the text of pylock.toml."""
+    """Return a `portable` solution, whose files all have a SHA-256, as the text of pylock.toml.
+
+    Args:
+        solution: The pins to write, each as one `[[packages]]` table.
+        requires_python: The supported Python versions, such as ">=3.9".
+    """
     header = {
         "lock-version": "1.0",
         "environments": list(solution.environments),

@@ -36,7 +36,11 @@ class BadGroup(UsageError):
 
 
 def split_group(value: str) -> tuple[str, str]:
-    """Split `[PATH:]GROUP`, the value of pip's --group, into path and group. Raises BadGroup."""
+    """Split `[PATH:]GROUP`, the value of pip's --group, into path and group. Raises BadGroup.
+
+    Args:
+        value: Such as "dev" or "lib/pyproject.toml:dev".
+    """
     path, colon, group = value.rpartition(":")
     if colon and re.split(r"[\\/]", path)[-1] != PROJECT_FILE:
         raise BadGroup(f"--group {value}: {path!r} is not a {PROJECT_FILE}")
@@ -119,7 +123,11 @@ def python_marker(requires_python: str) -> str:
 
 
 def group_names(document: TomlDocument) -> list[str]:
-    """Return the normalized names of the dependency groups."""
+    """Return the normalized names of the dependency groups.
+
+    Args:
+        document: A parsed pyproject.toml.
+    """
     old = ["dev"] if document.find(*_OLD_GROUP) is not None else []
     return list(dict.fromkeys([*map(normalize, document.get(dict, _GROUPS)), *old]))
 
@@ -128,6 +136,10 @@ def group(document: TomlDocument, name: str) -> tuple[list[UserRequirement], set
     """Return the requirements of a group, and the names of it and the groups that it includes.
 
     Raises BadGroup and BadProject.
+
+    Args:
+        document: A parsed pyproject.toml.
+        name: The name of the dependency group (PEP 735), in any spelling.
     """
     if normalize(name) not in (names := group_names(document)):
         hint = f"its groups: {', '.join(names) or 'none'}"

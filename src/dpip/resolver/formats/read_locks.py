@@ -63,7 +63,11 @@ class Lock(msgspec.Struct, frozen=True):
 def read(filename: str, text: str, target: Target | None) -> Lock:
     """Read a lock file, whose name says its format (`is_lock`). Raises BadLockFile.
 
-    Without a target, the packages are those of all environments.
+    Args:
+        filename: The name without its folder, such as "uv.lock".
+        text: The contents of the file.
+        target: The Python and the platform to install for; None for the packages of all
+            environments.
     """
     document = parse(filename, text)
     if isinstance(document, UvLock) and document.version != 1:

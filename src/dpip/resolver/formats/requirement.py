@@ -41,7 +41,11 @@ class InvalidRequirement(UsageError):
 
 @lru_cache(maxsize=32768)
 def parse(text: str) -> Requirement:
-    """Parse a requirement that has a name. Raises InvalidRequirement."""
+    """Parse a requirement that has a name. Raises InvalidRequirement.
+
+    Args:
+        text: A dependency specifier (PEP 508), such as `lamp[led]>=2; os_name == "nt"`.
+    """
     match = _LINE.match(text)
     if match is None:
         raise InvalidRequirement(f"invalid requirement: {text!r}")

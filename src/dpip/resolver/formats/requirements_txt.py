@@ -79,21 +79,33 @@ class Inputs(msgspec.Struct):
     """Requirements and options from all files, in order."""
 
     requirements: list[UserRequirement] = []
+    """What is to be installed."""
     constraints: list[UserRequirement] = []
+    """Limits on versions, which do not require their packages."""
     index_url: str | None = None
+    """The last `--index-url`; None if there was none."""
     extra_index_urls: list[str] = []
+    """The values of `--extra-index-url`, which may have credentials."""
     find_links: list[str] = []
+    """Folders or web pages with files."""
     written: dict[str, str] = {}
     """The indexes and --find-links as the user wrote them, where that may differ."""
     trusted_hosts: list[str] = []
+    """Hosts, perhaps with a port, whose TLS certificates are not verified."""
     no_binary: list[str] = []
     """Names or ":all:", in order."""
     only_binary: list[str] = []
+    """Names or ":all:", for which only wheels are used."""
     all_releases: list[str] = []
+    """Names or ":all:", for which pre-releases are allowed."""
     only_final: list[str] = []
+    """Names or ":all:", for which pre-releases are forbidden."""
     no_index: bool = False
+    """Whether only `find_links` is searched."""
     require_hashes: bool = False
+    """Whether each package must have a hash from the user."""
     prefer_binary: bool = False
+    """Whether an older wheel is preferred to a newer source archive."""
     warnings: list[str] = []
     """What is ignored, with file and line."""
     problems: list[str] = []
@@ -107,24 +119,39 @@ class Inputs(msgspec.Struct):
 
     # Only projects and scripts have the rest; see `resolver/project/`.
     sources: list[PackageSource] = []
+    """Where single packages come from, as in `[tool.uv.sources]`."""
     no_sources: list[str] = []
     """Names or ":all:"."""
     logins: list[str] = []
     """URLs of indexes with the credentials for their hosts."""
     overrides: list[UserRequirement] = []
+    """Requirements that replace all others on the same project."""
     excluded: list[str] = []
+    """Normalized names that are left out, whatever requires them."""
     build_constraints: list[UserRequirement] = []
+    """Limits on the versions in build environments."""
     config_settings: list[str] = []
+    """`KEY=VALUE`, for build backends."""
     requires_python: dict[str, str] = {}
     """By file."""
     resolution: Resolution = "highest"
+    """Whether the highest or the lowest versions are preferred."""
     exclude_newer: float | None = None
+    """Seconds since the epoch; files uploaded at or after this time are ignored."""
     exclude_newer_packages: dict[str, float] = {}
+    """The same by normalized name, in place of `exclude_newer`."""
     environments: list[str] = []
+    """Markers that limit a universal resolution."""
     required_environments: list[str] = []
+    """Markers of the environments for which each package must be installable."""
 
     def apply(self, option: str, value: str = "") -> None:
-        """Obey an option of pip that only changes a setting, wherever it is given."""
+        """Obey an option of pip that only changes a setting, wherever it is given.
+
+        Args:
+            option: The long name, such as "--index-url". An unknown one is ignored.
+            value: Its value with variables expanded; empty for a flag.
+        """
         match option:
             case "--index-url":
                 self.index_url = value
@@ -155,7 +182,14 @@ def parse_requirement(
     origin: str = "the command line",
     editable: bool = False,
 ) -> UserRequirement:
-    """Parse a requirement as on pip's command line: a specifier, a URL, a path or a repository."""
+    """Parse a requirement as on pip's command line: a specifier, a URL, a path or a repository.
+
+    Args:
+        text: Such as "lamp>=2", "./lamp[led]" or "lamp @ git+https://git.example/lamp".
+        working_directory: The folder at which a relative path starts.
+        origin: Where the user wrote it, for messages, such as "requirements.txt, line 3".
+        editable: Whether it is installed in editable mode, as with `-e`.
+    """
     return _given(text.strip(), working_directory, {}, origin, editable=editable)
 
 
@@ -180,10 +214,13 @@ class RequirementsReader(msgspec.Struct):
 
     text_of: Callable[[str], str]
     working_directory: str
+    """The folder at which the relative paths of requirements start."""
     environ: Mapping[str, str]
+    """The environment variables, for references such as `${TOKEN}`."""
     inputs: Inputs = msgspec.field(default_factory=Inputs)
     is_there: Callable[[str], bool] = lambda _: False
     keep_going: bool = False
+    """Whether an invalid line is added to `inputs.problems` instead of raising an error."""
     _open: list[str] = []
 
     def __post_init__(self) -> None:
@@ -195,6 +232,10 @@ class RequirementsReader(msgspec.Struct):
 
         Raises BadLine and InvalidRequirement with file and line, or with `keep_going` adds them to
         `problems`.
+
+        Args:
+            location: A path or a URL, which is passed to `text_of`.
+            constraints: Whether its lines only limit versions, as with `-c`.
         """
         if os.path.normpath(location) in map(os.path.normpath, self._open):
             raise BadLine(f"{location} includes itself: {' → '.join(self._open)}")
@@ -284,6 +325,11 @@ def apply_names(value: str, names: list[str], opposite: list[str]) -> None:
 
     The value is a comma-separated list. ":all:" replaces everything given before, in both lists,
     and ":none:" empties the list. So the last option for a name wins.
+
+    Args:
+        value: Such as "lamp,desk" or ":all:".
+        names: The list of this option, which is changed in place.
+        opposite: The list of the contrary option, such as `--only-binary`, also changed in place.
     """
     for part in filter(None, map(str.strip, value.split(","))):
         if part in {ALL, ":none:"}:
@@ -297,7 +343,11 @@ def apply_names(value: str, names: list[str], opposite: list[str]) -> None:
 
 
 def logical_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Yield (line number, line). Joins continuations and removes comments."""
+    """Yield (line number, line). Joins continuations and removes comments.
+
+    Args:
+        text: The contents of a requirements file. Its lines are counted from 1.
+    """
     start = 0
     parts: list[str] = []
     # The empty line ends a continuation at the end of the text.
@@ -315,7 +365,11 @@ def logical_lines(text: str) -> Iterator[tuple[int, str]]:
 
 
 def split_words(text: str) -> list[str]:
-    """Split options as a shell does. Raises ValueError."""
+    """Split options as a shell does. Raises ValueError.
+
+    Args:
+        text: The options of one logical line, such as `-f "my wheels" --pre`.
+    """
     # A file with hashes has thousands of options, and shlex is slow.
     return shlex.split(text) if re.search(r"['\"\\]", text) else text.split()
 

@@ -39,7 +39,12 @@ class BadScript(UsageError):
 
 
 class TomlDocument:
-    """A parsed TOML text. `name` is that of its file, for messages. Raises BadProject."""
+    """A parsed TOML text. `name` is that of its file, for messages. Raises BadProject.
+
+    Args:
+        text: The decoded contents of the file.
+        name: What error messages call the file.
+    """
 
     def __init__(self, text: str, name: str) -> None:
         import tomllib  # noqa: PLC0415 - slow, and each install imports this module
@@ -52,7 +57,12 @@ class TomlDocument:
             raise BadProject(f"{name} is not valid TOML: {error}") from None
 
     def find(self, *keys: str | int) -> Any:
-        """Return a value, or None if it is missing."""
+        """Return a value, or None if it is missing.
+
+        Args:
+            *keys: The keys of tables and positions in arrays that lead to the value, such as
+                `"tool", "uv", "index", 0`.
+        """
         found: Any = self.data
         for key in keys:
             if isinstance(key, int):
@@ -62,7 +72,12 @@ class TomlDocument:
         return found
 
     def get(self, kind: type[Value], *keys: str | int) -> Value:
-        """Return a value, or an empty one if it is missing. Raises BadProject for another type."""
+        """Return a value, or an empty one if it is missing. Raises BadProject for another type.
+
+        Args:
+            kind: The expected type: str, bool, list or dict.
+            *keys: The keys of tables and positions in arrays that lead to the value.
+        """
         found = self.find(*keys)
         if found is None:
             return kind()
@@ -71,18 +86,34 @@ class TomlDocument:
         return found
 
     def items(self, kind: type[Value], *keys: str | int) -> Iterator[tuple[Keys, Value]]:
-        """Yield the items of a list, each with its keys. Raises BadProject for another type."""
+        """Yield the items of a list, each with its keys. Raises BadProject for another type.
+
+        Args:
+            kind: The expected type of each item: str, bool, list or dict.
+            *keys: The keys of tables and positions in arrays that lead to the value.
+        """
         for position in range(len(self.get(list, *keys))):
             yield (*keys, position), self.get(kind, *keys, position)
 
     def origin(self, keys: Keys) -> str:
-        """Return where a value is, such as "pyproject.toml, line 12"."""
+        """Return where a value is, such as "pyproject.toml, line 12".
+
+        Args:
+            keys: The keys of tables and positions in arrays that lead to the value. If it is
+                missing, the nearest table around it counts.
+        """
         while keys and keys not in self._lines:
             keys = keys[:-1]
         return f"{self.name}, line {self._lines.get(keys, 1)}"
 
     def error(self, keys: Keys, message: str, kind: type[UsageError] = BadProject) -> UsageError:
-        """Return an error about a value, with file and line."""
+        """Return an error about a value, with file and line.
+
+        Args:
+            keys: The keys of tables and positions in arrays that lead to the value.
+            message: What is wrong, without the place.
+            kind: The class of the error.
+        """
         origin = self.origin(keys)
         return kind(f"{origin}: {message}", origin=origin)
 
@@ -95,6 +126,10 @@ def script_metadata(text: str, name: str) -> TomlDocument:
     """Return the metadata of a script (PEP 723), with the script's line numbers.
 
     Raises BadScript and BadProject.
+
+    Args:
+        text: The whole source code of the script.
+        name: What error messages call the file.
     """
     text = text.replace("\r\n", "\n")
     blocks = [match for match in re.finditer(_BLOCK, text) if match["type"] == "script"]

@@ -60,10 +60,16 @@ class Tags(msgspec.Struct, frozen=True):
     """Compatible wheel tags with their ranks: pairs of Python and ABI, and platforms."""
 
     pairs: Mapping[tuple[str, str], int]
+    """The rank of each pair such as `("cp312", "abi3")`; 0 is the best."""
     platforms: Mapping[str, int]
+    """The rank of each platform tag such as "win_amd64"; 0 is the best."""
 
     def rank(self, filename: str) -> int | None:
-        """Return a wheel's rank, 0 being the best, or None if it is incompatible."""
+        """Return a wheel's rank, 0 being the best, or None if it is incompatible.
+
+        Args:
+            filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+        """
         wheel = names.wheel_name(filename)
         if wheel is None:
             return None
@@ -90,6 +96,7 @@ class Target(msgspec.Struct, frozen=True):
 
     variables: Mapping[str, str]
     tags: Tags
+    """The wheel tags that it can install, in order of preference."""
 
     @property
     def python(self) -> str:
@@ -101,11 +108,18 @@ class Target(msgspec.Struct, frozen=True):
 
         An upper bound usually means "not tested", not "does not work". Respecting it would make the
         solver choose an old release that has no upper bound (decision 10).
+
+        Args:
+            requires_python: The supported Python versions, such as ">=3.9"; empty for all.
         """
         return not requires_python or admits(self.python, requires_python)
 
     def rank(self, filename: str) -> int | None:
-        """Return a wheel's rank, lowest is best, or None if it is incompatible."""
+        """Return a wheel's rank, lowest is best, or None if it is incompatible.
+
+        Args:
+            filename: The name of a wheel, such as "lamp-1.0-py3-none-any.whl".
+        """
         return self.tags.rank(filename)
 
     def forks(self, _requirements: Iterable[object]) -> tuple[()]:
@@ -121,7 +135,13 @@ class Target(msgspec.Struct, frozen=True):
         return ()
 
     def matches(self, marker: str, extra: str = "") -> bool:
-        """Return whether a marker is true, with the given extra or none."""
+        """Return whether a marker is true, with the given extra or none.
+
+        Args:
+            marker: An environment marker (PEP 508), such as `os_name == "nt"`; empty is always
+                true.
+            extra: The value of the variable `extra`; empty for none.
+        """
         if not marker:
             return True
         return parser.evaluate(parser.parse(marker), self.variables, extra)
@@ -149,8 +169,14 @@ def target(
 ) -> Target:
     """Return the target for a Python version, and a platform name, triple or platform tags.
 
-    `implementation` and `abis` are short names as in wheel tags. What is not given is that of this
-    interpreter. Raises UnknownPlatform.
+    What is not given is that of this interpreter. Raises UnknownPlatform.
+
+    Args:
+        python: A Python version, such as "3.12".
+        platform: "linux", "macos", "windows" or a target triple.
+        tags: Platform tags, such as "manylinux_2_28_x86_64".
+        implementation: A short name as in wheel tags, such as "cp" or "pp".
+        abis: ABI tags, such as "cp312".
     """
     here = current_target()
     if not (python or platform or tags or implementation or abis):
@@ -170,7 +196,12 @@ def target(
 
 
 def matches_anywhere(marker: str, extra: str = "") -> bool:
-    """Return whether a marker is true in any environment, with the given extra or none."""
+    """Return whether a marker is true in any environment, with the given extra or none.
+
+    Args:
+        marker: An environment marker (PEP 508), such as `os_name == "nt"`; empty is always true.
+        extra: The value of the variable `extra`; empty for none.
+    """
     # Imported on demand: most resolves are for one environment, and need no algebra.
     from dpip.resolver.markers import algebra  # noqa: PLC0415 - rarely needed
 
@@ -178,7 +209,12 @@ def matches_anywhere(marker: str, extra: str = "") -> bool:
 
 
 def with_python(base: Target, python: str) -> Target:
-    """Return the same target with another version of CPython."""
+    """Return the same target with another version of CPython.
+
+    Args:
+        base: The target whose platform is kept.
+        python: A Python version, such as "3.12.1".
+    """
     variables = {**base.variables, **_python_variables(python)}
     return Target(variables, _tags(_pairs(variables["python_version"]), base.tags.platforms))
 
@@ -283,13 +319,24 @@ def _system(os_name: str, sys_platform: str, system: str, machine: str) -> dict[
 
 @lru_cache(maxsize=4096)
 def admits(python: str, requires_python: str) -> bool:
-    """Return whether a Requires-Python admits a Python version. Upper bounds are ignored."""
+    """Return whether a Requires-Python admits a Python version. Upper bounds are ignored.
+
+    Args:
+        python: A Python version, such as "3.12.1".
+        requires_python: The supported Python versions, such as ">=3.9".
+    """
     version = names.version(python)
     return all(c.contains(version, prereleases=True) for c in lower_bounds(requires_python))
 
 
 def admits_exactly(python: str, requires_python: str) -> bool:
-    """Return whether a Requires-Python admits a Python version, upper bounds included."""
+    """Return whether a Requires-Python admits a Python version, upper bounds included.
+
+    Args:
+        python: A Python version, such as "3.12.1".
+        requires_python: The supported Python versions, such as ">=3.9". An invalid value admits
+            all.
+    """
     try:
         bounds = clauses(requires_python)
         return all(each.contains(names.version(python), prereleases=True) for each in bounds)
@@ -299,7 +346,11 @@ def admits_exactly(python: str, requires_python: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def lower_bounds(requires_python: str) -> tuple[Specifier, ...]:
-    """Return the clauses of a Requires-Python without upper bounds, or () if it is invalid."""
+    """Return the clauses of a Requires-Python without upper bounds, or () if it is invalid.
+
+    Args:
+        requires_python: A version specifier, such as ">=3.9,<4".
+    """
     for specifier in (requires_python, repair(requires_python)):
         with suppress(InvalidSpecifier):
             return tuple(_without_upper(specifier))

@@ -28,11 +28,17 @@ class CoreMetadata(msgspec.Struct, frozen=True):
     """Dependency fields, unparsed. `dynamic` is in lower case."""
 
     metadata_version: str
+    """The version of the metadata format, such as "2.4"."""
     name: str
+    """The project's name as it is written."""
     version: str
+    """The release's version as it is written."""
     requires_dist: tuple[str, ...] = ()
+    """One dependency specifier (PEP 508) for each Requires-Dist."""
     requires_python: str | None = None
+    """The supported Python versions, such as ">=3.9"; None if the field is missing."""
     provides_extra: tuple[str, ...] = ()
+    """The names of the extras as they are written."""
     dynamic: tuple[str, ...] = ()
 
     @property
@@ -47,7 +53,12 @@ class CoreMetadata(msgspec.Struct, frozen=True):
 
 
 def parse(data: bytes, where: str) -> CoreMetadata:
-    """Parse core metadata. `where` names the file in errors. Raises BadMetadata."""
+    """Parse core metadata. `where` names the file in errors. Raises BadMetadata.
+
+    Args:
+        data: The contents of METADATA or PKG-INFO, at most `MAX_SIZE` bytes.
+        where: What error messages call the file.
+    """
     if len(data) > MAX_SIZE:
         raise BadMetadata(f"{where}: metadata of {len(data):,} bytes is too large")
     fields = _fields(data)

@@ -202,7 +202,11 @@ class DirectUrlReader:
 
 
 def archive_at(url: str) -> CandidateFile:
-    """Return the archive at a URL, as far as the URL tells."""
+    """Return the archive at a URL, as far as the URL tells.
+
+    Args:
+        url: An absolute URL. A fragment `#sha256=…` gives the hash, and credentials are removed.
+    """
     bare = url.partition("#")[0]
     # Any file but a wheel may be a source archive, such as `…/tarball/main`.
     filename = Path(unquote(urlsplit(bare).path)).name.strip(".") or "archive"

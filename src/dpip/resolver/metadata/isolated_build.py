@@ -53,12 +53,20 @@ class BuildSystem:
     """The `[build-system]` table, with the defaults of PEP 517."""
 
     requires: tuple[str, ...] = FALLBACK_REQUIRES
+    """The dependency specifiers (PEP 508) to install before a build."""
     backend: str = FALLBACK_BACKEND
+    """The object with the hooks, as `module` or `module:object`."""
     backend_path: tuple[str, ...] = ()
+    """Folders of the project from which the backend is imported."""
 
     @classmethod
     def of(cls, pyproject: dict[str, Any], where: str) -> BuildSystem:
-        """Read the table from a parsed pyproject.toml. Raises BadMetadata."""
+        """Read the table from a parsed pyproject.toml. Raises BadMetadata.
+
+        Args:
+            pyproject: The whole document, as `tomllib` returns it.
+            where: What error messages call the file.
+        """
         table = pyproject.get("build-system")
         if table is None:
             return cls()

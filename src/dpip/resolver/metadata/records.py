@@ -18,23 +18,33 @@ from dpip.resolver.search.facts import Dependencies, Requirement
 
 
 def from_text(metadata: bytes, where: str) -> Dependencies:
-    """Return the dependencies in a METADATA file. Raises BadMetadata."""
+    """Return the dependencies in a METADATA file. Raises BadMetadata.
+
+    Args:
+        metadata: The contents of METADATA or PKG-INFO.
+        where: What error messages call the file.
+    """
     return from_metadata(core_metadata.parse(metadata, where), where)
 
 
-def from_metadata(found: core_metadata.CoreMetadata, where: str) -> Dependencies:
-    """Parse the requirements in core metadata. Raises BadMetadata that names an invalid one."""
+def from_metadata(metadata: core_metadata.CoreMetadata, where: str) -> Dependencies:
+    """Parse the requirements in core metadata. Raises BadMetadata that names an invalid one.
+
+    Args:
+        metadata: The fields of METADATA or PKG-INFO, still as strings.
+        where: What error messages call the file.
+    """
     try:
-        release = str(version(found.version))
+        release = str(version(metadata.version))
     except ValueError:
-        raise BadMetadata(f"{where}: {found.version!r} is not a valid version") from None
+        raise BadMetadata(f"{where}: {metadata.version!r} is not a valid version") from None
     repaired: list[str] = []
     return Dependencies(
-        name=normalize(found.name),
+        name=normalize(metadata.name),
         version=release,
-        requires=tuple(_parse_old(line, where, repaired) for line in found.requires_dist),
-        extras=tuple(normalize(extra) for extra in found.provides_extra),
-        requires_python=found.requires_python or "",
+        requires=tuple(_parse_old(line, where, repaired) for line in metadata.requires_dist),
+        extras=tuple(normalize(extra) for extra in metadata.provides_extra),
+        requires_python=metadata.requires_python or "",
         repaired=tuple(repaired),
     )
 

@@ -129,7 +129,12 @@ def _released_requires(text: str) -> Iterator[str]:
 
 
 def static_metadata(path: Path, filename: str) -> bytes | None:
-    """Return the static METADATA of a source archive, or None. Does not run its code."""
+    """Return the static METADATA of a source archive, or None. Does not run its code.
+
+    Args:
+        path: The archive on disk, under any name.
+        filename: Its name on the index, such as "lamp-1.0.tar.gz".
+    """
     return _static(_read_checked(path, filename), filename)
 
 

@@ -50,7 +50,11 @@ class ProjectFiles:
         self._documents: dict[Path, TomlDocument] = {}
 
     def text(self, location: str | Path) -> str:
-        """Return the text of a path or a URL. Raises UsageError."""
+        """Return the text of a path or a URL. Raises UsageError.
+
+        Args:
+            location: A path or a `file:` URL. Other URLs, pipes and "-" need `read_other`.
+        """
         name = str(location)
         try:
             path = path_of(name) if name.startswith("file:") else Path(name)
@@ -85,7 +89,11 @@ class ProjectFiles:
         return text
 
     def document(self, path: Path) -> TomlDocument:
-        """Return a TOML file, which is empty if it does not exist. Raises UsageError."""
+        """Return a TOML file, which is empty if it does not exist. Raises UsageError.
+
+        Args:
+            path: The file. It is parsed once, and later calls return the same document.
+        """
         if path not in self._documents:
             text = self.text(path) if os.path.lexists(path) else ""
             self._documents[path] = TomlDocument(text, _shown(path))
@@ -96,6 +104,9 @@ def decode(data: bytes) -> str:
     """Decode a requirements file by its byte order mark or coding line; the default is UTF-8.
 
     Raises UnicodeDecodeError, or LookupError for an unknown encoding.
+
+    Args:
+        data: The whole contents of the file.
     """
     for mark, encoding in _MARKS:
         if data.startswith(mark):
@@ -115,7 +126,12 @@ def _shown(path: Path) -> str:
 
 
 def repository_of(folder: Path, default: Path) -> Path:
-    """Return the root of the repository that has a folder. The user's home counts as none."""
+    """Return the root of the repository that has a folder. The user's home counts as none.
+
+    Args:
+        folder: Where the search for `.git` or `.hg` begins; it continues upwards.
+        default: What to return if there is no repository.
+    """
     folder, home = folder.resolve(), Path.home().resolve()
     for each in (folder, *folder.parents):
         if home.is_relative_to(each):

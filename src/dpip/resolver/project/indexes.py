@@ -42,7 +42,12 @@ class DeclaredIndex(NamedTuple):
 def declared_indexes(
     document: TomlDocument, kind: str = "pyproject.toml"
 ) -> Iterator[DeclaredIndex]:
-    """Yield the indexes in a file of one of the `TABLES`, in order. Raises BadProject."""
+    """Yield the indexes in a file of one of the `TABLES`, in order. Raises BadProject.
+
+    Args:
+        document: The parsed file.
+        kind: A key of `TABLES`, such as "pyproject.toml" or "Pipfile".
+    """
     for tool, table in TABLES[kind]:
         for keys, row in document.items(dict, *table):
             name, priority = document.get(str, *keys, "name"), row.get("priority")
@@ -61,7 +66,12 @@ def declared_indexes(
 
 
 def login_of(name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
-    """Return the user name and password for an index, from the variables of uv or poetry."""
+    """Return the user name and password for an index, from the variables of uv or poetry.
+
+    Args:
+        name: The name that the project gives the index, such as "acme".
+        environ: The environment variables, such as `UV_INDEX_ACME_PASSWORD`.
+    """
     for tool in ("UV_INDEX", "POETRY_HTTP_BASIC"):
         prefix = f"{tool}_{re.sub('[^A-Z0-9]', '_', name.upper())}"
         login = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")

@@ -57,21 +57,34 @@ PROJECT_FILES = (PROJECT_FILE, *SETUPTOOLS_FILES)
 
 
 def is_project(path: str | Path) -> bool:
-    """Return whether a file describes a project, by its name."""
+    """Return whether a file describes a project, by its name.
+
+    Args:
+        path: Any path. The file is not opened, and need not exist.
+    """
     return PurePath(path).name in PROJECT_FILES
 
 
 def is_script(path: str | Path) -> bool:
-    """Return whether a file is a script, by its name."""
+    """Return whether a file is a script, by its name.
+
+    Args:
+        path: Any path. The file is not opened, and need not exist.
+    """
     return PurePath(path).suffix in {".py", ".pyw"} and not is_project(path)
 
 
 class ProjectReader:
     """Adds requirements and files to `inputs`. Call `finish` at the end.
 
-    Relative paths in requirements files start at `directory`. `environ` has the values of
-    variables. The methods raise UsageError with file and line; with `keep_going`, those of lines
-    in requirements files are added to `inputs.problems` instead, and the other lines are read.
+    The methods raise UsageError with file and line.
+
+    Args:
+        files: Opens the files, within its limits on their size and place.
+        directory: The folder at which relative paths in requirements files start.
+        environ: The environment variables, for references such as `${TOKEN}`.
+        keep_going: Whether errors in lines of requirements files are added to `inputs.problems`, so
+            that the other lines are still read.
     """
 
     def __init__(
@@ -95,7 +108,13 @@ class ProjectReader:
     def add_requirement(
         self, text: str, *, editable: bool = False, origin: str = "the command line"
     ) -> None:
-        """Add a requirement that is in no file. The settings of a project's folder apply."""
+        """Add a requirement that is in no file. The settings of a project's folder apply.
+
+        Args:
+            text: A specifier such as "lamp>=2", a URL or a path.
+            editable: Whether it is installed in editable mode, as with `-e`.
+            origin: Where the user wrote it, for messages, such as "requirements.txt, line 3".
+        """
         given = requirements_txt.parse_requirement(
             text, origin=origin, working_directory=str(self._directory), editable=editable
         )
@@ -104,7 +123,12 @@ class ProjectReader:
             self._use(ProjectFolder(folder, self.files)).extras.update(given.requirement.extras)
 
     def add_requirements_file(self, location: str, *, constraints: bool = False) -> None:
-        """Add a file in pip's format. If it requires the project here, its settings apply."""
+        """Add a file in pip's format. If it requires the project here, its settings apply.
+
+        Args:
+            location: A path or a URL. The lock file of another tool is refused.
+            constraints: Whether its lines only limit versions, as with `-c`.
+        """
         name = PurePath(location).name
         # Read as requirements, these would fail with an error about the syntax of some line.
         if is_lock(name) or name == "Pipfile":
@@ -132,7 +156,11 @@ class ProjectReader:
     ) -> None:
         """Add the dependencies of a project, given by one of its files. `extras` of None: all.
 
-        If pyproject.toml does not list them, then with `may_build` the resolver finds them out.
+        Args:
+            path: Its pyproject.toml, setup.cfg or setup.py.
+            extras: The names of the extras to include.
+            may_build: Whether the resolver may build the project if pyproject.toml does not list
+                its dependencies.
         """
         self._check_readable(path)
         project = ProjectFolder(Path(path).parent, self.files)
@@ -162,7 +190,12 @@ class ProjectReader:
         self._limit_python(path, project.document.get(str, "project", "requires-python"))
 
     def add_group(self, path: str, name: str) -> None:
-        """Add a dependency group of a pyproject.toml."""
+        """Add a dependency group of a pyproject.toml.
+
+        Args:
+            path: The pyproject.toml itself, not its folder.
+            name: The name of the dependency group (PEP 735), in any spelling.
+        """
         self._check_readable(path)
         project = ProjectFolder(Path(path).parent, self.files)
         found, included = pyproject.group(project.document, name)
@@ -171,7 +204,11 @@ class ProjectReader:
         used.requirements += found
 
     def add_script(self, path: str) -> None:
-        """Add the requirements in the inline metadata of a script."""
+        """Add the requirements in the inline metadata of a script.
+
+        Args:
+            path: A Python file with a `# /// script` block (PEP 723).
+        """
         document = script_metadata(self.files.text(path), path)
         used = self._use(ProjectFolder(Path(path).parent, self.files, script=document))
         used.requirements += pyproject.listed(document, "dependencies")
@@ -225,7 +262,12 @@ class ProjectReader:
         return inputs
 
     def add_dependencies(self, folder: Path, extras: Collection[str]) -> None:
-        """Add the dependencies of a project that is required, with their sources. No build runs."""
+        """Add the dependencies of a project that is required, with their sources. No build runs.
+
+        Args:
+            folder: The folder with the project's pyproject.toml or setup.py.
+            extras: The names of the extras to include.
+        """
         project, inputs = ProjectFolder(folder, self.files), self.inputs
         # No index may be asked for a local project. Its name is excluded before the next step,
         # which fails if the dependencies need a build; and again after it, because setup.cfg or
@@ -297,6 +339,9 @@ def dependencies_of(project: ProjectFolder) -> tuple[str, dict[str, list[UserReq
     """Return a project's name, and its requirements by extra, without a build.
 
     Raises DynamicProject, and UsageError for an invalid file.
+
+    Args:
+        project: The folder of the project, with its parsed pyproject.toml.
     """
     if _is_static(project):
         return project.name, pyproject.dependencies(project.document)
@@ -312,7 +357,12 @@ def folder_of(url: str) -> Path | None:
 
 
 def to_request(inputs: Inputs, target: Target) -> ResolveRequest:
-    """Return the request for one environment."""
+    """Return the request for one environment.
+
+    Args:
+        inputs: The requirements and options that a reader has collected.
+        target: The Python and the platform to install for.
+    """
 
     def kept(given: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
         return tuple(each for each in given if each.requirement.name not in inputs.excluded)

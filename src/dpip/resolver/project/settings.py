@@ -116,7 +116,13 @@ INDEX_KEYS = frozenset(
 
 
 def apply_settings(project: ProjectFolder, inputs: Inputs, environ: Mapping[str, str]) -> None:
-    """Add the settings of a project's workspace to `inputs`. Raises BadProject."""
+    """Add the settings of a project's workspace to `inputs`. Raises BadProject.
+
+    Args:
+        project: Any member of the workspace, or a project without one.
+        inputs: The options so far, which are changed in place.
+        environ: The environment variables, which may have credentials for indexes.
+    """
     root = project.root
     document, table = root.uv_settings
     own = _Settings(root.folder, root.document, inputs, environ)

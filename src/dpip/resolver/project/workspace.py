@@ -27,7 +27,13 @@ MAX_MEMBERS = 10_000
 class ProjectFolder:
     """A folder with its pyproject.toml, which may be missing, or with the metadata of a script.
 
-    No workspace is looked for above `top`. All methods raise UsageError for invalid files.
+    All methods raise UsageError for invalid files.
+
+    Args:
+        folder: An absolute path, or one relative to the working directory.
+        files: Opens the files, within its limits on their size and place.
+        top: The highest folder in which a workspace is looked for; None for no limit.
+        script: The result of `script_metadata`, which is read in place of pyproject.toml.
     """
 
     def __init__(

@@ -28,12 +28,17 @@ class CandidateFile(msgspec.Struct, frozen=True):
     """A file of a release, as listed on an index page (PEP 503, 592, 658, 691, 700)."""
 
     filename: str
+    """The name of the file without a folder, such as "lamp-1.0.tar.gz"."""
     url: str
+    """The absolute URL from which it is downloaded."""
     kind: FileKind
+    """Such as "wheel" or "sdist"."""
     sha256: str | None = None
+    """The SHA-256 of the file in hexadecimal; None if the index does not say."""
     size: int | None = None
     """Bytes."""
     requires_python: str = ""
+    """The supported Python versions, such as ">=3.9"; empty for all."""
     yanked: str | None = None
     """The reason, which may be empty; None if the file is not yanked."""
     upload_time: float | None = None
@@ -58,6 +63,7 @@ class ProjectPage(msgspec.Struct, frozen=True):
     versions: tuple[str, ...]
     """Normalized (PEP 440), newest first, without duplicates."""
     files: Sequence[tuple[CandidateFile, ...]]
+    """One tuple for each of the `versions`, in the same order."""
 
 
 class Requirement(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
@@ -70,7 +76,9 @@ class Requirement(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tr
     extras: tuple[str, ...] = ()
     """Normalized and sorted."""
     marker: str = ""
+    """An environment marker (PEP 508), such as `os_name == "nt"`; empty is always true."""
     url: str = ""
+    """The URL after `@` in a direct reference; otherwise empty."""
 
     def __str__(self) -> str:
         extras = f"[{','.join(self.extras)}]" if self.extras else ""
@@ -86,11 +94,15 @@ class Dependencies(msgspec.Struct, frozen=True, array_like=True):
     """
 
     name: str
+    """The normalized name of the project (PEP 503)."""
     version: str
+    """The normalized version (PEP 440)."""
     requires: tuple[Requirement, ...] = ()
+    """Requires-Dist, for all extras and environments."""
     extras: tuple[str, ...] = ()
     """Provides-Extra, normalized."""
     requires_python: str = ""
+    """The supported Python versions, such as ">=3.9"; empty for all."""
     repaired: tuple[str, ...] = ()
     """Invalid requirements, each as written and as it was read."""
 
@@ -105,12 +117,15 @@ class PackageSource(msgspec.Struct, frozen=True):
     url: str = ""
     """As in a direct reference."""
     index: str = ""
+    """The URL of the only index that is asked for it."""
     problem: str = ""
     """Why dpip cannot follow it. That is an error only if the package is needed."""
     written: str = ""
     """`url` or `index` for other machines, if that differs: see `resolver/locations.py`."""
     marker: str = ""
+    """The environments in which this source applies (PEP 508); empty for all."""
     editable: bool = False
+    """Whether it is installed in editable mode, as with `-e`."""
     only_dependencies: bool = False
     """What it requires is installed, but not the project itself."""
 
@@ -128,11 +143,15 @@ class DirectReference(msgspec.Struct, frozen=True):
     file: CandidateFile
     """The archive; for a directory or a repository, its URL without a hash."""
     dependencies: Dependencies
+    """Its name, version and requirements, from its metadata."""
     sources: tuple[PackageSource, ...] = ()
     """Those that a directory or a repository names for its own requirements."""
     editable: bool = False
+    """Whether it is installed in editable mode, as with `-e`."""
     written: str = ""
+    """Its URL or path as the user wrote it: perhaps relative, or with variables."""
     only_dependencies: bool = False
+    """What it requires is installed, but not the project itself."""
 
     @property
     def name(self) -> str:
@@ -141,12 +160,21 @@ class DirectReference(msgspec.Struct, frozen=True):
 
 
 def page_key(name: str, index: str) -> str:
-    """Return what stands in place of a project's name, to ask for its page on one index."""
+    """Return what stands in place of a project's name, to ask for its page on one index.
+
+    Args:
+        name: The normalized name of the project (PEP 503).
+        index: The URL of the index; empty for the default indexes.
+    """
     return f"{name} {index}" if index else name
 
 
 def split_page_key(key: str) -> tuple[str, str]:
-    """Return the name in a page key, and its index; "" stands for the default indexes."""
+    """Return the name in a page key, and its index; "" stands for the default indexes.
+
+    Args:
+        key: A result of `page_key`.
+    """
     name, _, index = key.partition(" ")
     return name, index
 
@@ -159,6 +187,7 @@ class UnavailableFact(msgspec.Struct, frozen=True):
     """A fact that cannot be fetched in this run. The solver continues without it."""
 
     cause: Cause
+    """The kind of failure, by which an explanation chooses its words."""
     detail: str = ""
     """One line for the error message, such as the error of the last source that was tried."""
 
@@ -171,15 +200,27 @@ class Facts(Protocol):
     """The facts fetched so far. A method returns None for a fact that was not fetched yet."""
 
     def project(self, name: str) -> ProjectPage | UnavailableFact | None:
-        """Return the page of a normalized project name, or of a `page_key`."""
+        """Return the page of a normalized project name, or of a `page_key`.
+
+        Args:
+            name: Such as "lamp". The result is None if its page has not been fetched yet.
+        """
         ...
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
-        """Return the dependencies of a listed file."""
+        """Return the dependencies of a listed file.
+
+        Args:
+            file: A file from a page that `project` has returned.
+        """
         ...
 
     def direct(self, url: str) -> DirectReference | UnavailableFact | None:
-        """Return the package that a direct reference points to."""
+        """Return the package that a direct reference points to.
+
+        Args:
+            url: The absolute URL of an archive, a folder or a repository, as in `Requirement.url`.
+        """
         ...
 
 
@@ -187,11 +228,19 @@ class FollowUp(Protocol):
     """Predicts what the solver will need after a fact that has just arrived."""
 
     def next_file(self, key: str, /) -> CandidateFile | None:
-        """Return the file whose metadata will be needed after a page."""
+        """Return the file whose metadata will be needed after a page.
+
+        Args:
+            key: The normalized name or the `page_key` of the page that has arrived.
+        """
         ...
 
     def next_projects(self, record: Dependencies | UnavailableFact, /) -> Iterable[str]:
-        """Return the pages that will be needed after the metadata of a file."""
+        """Return the pages that will be needed after the metadata of a file.
+
+        Args:
+            record: The metadata that has arrived, or the reason why there is none.
+        """
         ...
 
 
@@ -203,8 +252,11 @@ class FactRequest(msgspec.Struct, frozen=True):
     """
 
     projects: tuple[str, ...] = ()
+    """The normalized names or page keys whose pages are needed."""
     metadata: tuple[CandidateFile, ...] = ()
+    """The files whose dependencies are needed."""
     direct: tuple[str, ...] = ()
+    """The URLs of the direct references that have to be read."""
     ahead: tuple[CandidateFile, ...] = ()
     follow_up: FollowUp | None = None
     """Predicts further requests from each fact that arrives. Its use is optional."""

@@ -64,6 +64,7 @@ class PipChoice(msgspec.Struct, frozen=True):
     """A project in pip's result."""
 
     record: Dependencies
+    """The name, version and requirements of the chosen release."""
     file: CandidateFile | None
     """None for one of `PipRequest.present`."""
     extras: frozenset[str]
@@ -71,6 +72,7 @@ class PipChoice(msgspec.Struct, frozen=True):
     requires: tuple[Requirement, ...]
     """Those that apply."""
     by_user: tuple[UserRequirement, ...]
+    """The user's own requirements on it; empty for a mere dependency."""
 
 
 class _Project:
@@ -93,6 +95,10 @@ class PipSearch:
 
     The dependencies of source archives are not taken from `facts`, because pip builds them. They
     are asked for last, when nothing else is missing, and the caller adds them to `built`.
+
+    Args:
+        request: The requirements, and the options and environment of the user's pip.
+        facts: The pages and the metadata that have been fetched so far.
     """
 
     def __init__(self, request: PipRequest, facts: Facts) -> None:

@@ -41,9 +41,11 @@ class PipRequest(msgspec.Struct, frozen=True, kw_only=True):
     requirements: tuple[UserRequirement, ...]
     """Without URLs, and only those whose markers are true, like `constraints`."""
     constraints: tuple[Requirement, ...] = ()
+    """Limits on versions, which do not require their packages."""
     sources: tuple[str, ...]
     """The URLs of the indexes in pip's order, after "" if there are --find-links."""
     markers: Mapping[str, str]
+    """The values of the marker variables (PEP 508), such as `{"os_name": "posix"}`."""
     python: str
     """The version to compare with Requires-Python, as X.Y.Z."""
     tags: Mapping[str, int]
@@ -55,16 +57,27 @@ class PipRequest(msgspec.Struct, frozen=True, kw_only=True):
     locked: Mapping[str, CandidateFile] = msgspec.field(default_factory=dict)
     """Files that a lock file gives in place of all indexes."""
     only_binary: frozenset[str] = frozenset()
+    """Names or ":all:", for which only wheels are used."""
     pre: bool = False
+    """Whether pre-releases are allowed, as with `--pre`."""
     prefer_binary: bool = False
+    """Whether an older wheel is preferred to a newer source archive."""
     no_dependencies: bool = False
+    """Whether only the user's requirements are chosen, as with `--no-deps`."""
     require_hashes: bool = False
+    """Whether each package must have a hash from the user."""
     splits_extras: bool = False
     """Whether pip takes `lamp[red]<2` for `lamp<2` too, as it does since 23.3."""
 
 
 def applies(requirement: Requirement, markers: Mapping[str, str], extras: Iterable[str]) -> bool:
-    """Return whether a marker is true without an extra, or with one. Raises PipMayDiffer."""
+    """Return whether a marker is true without an extra, or with one. Raises PipMayDiffer.
+
+    Args:
+        requirement: Only its marker counts; without one it always applies.
+        markers: The values of the marker variables (PEP 508), such as `{"os_name": "posix"}`.
+        extras: The extras that are asked of the package that has this requirement.
+    """
     if not requirement.marker:
         return True
     if "platform_release" in requirement.marker or "platform_version" in requirement.marker:
@@ -75,7 +88,12 @@ def applies(requirement: Requirement, markers: Mapping[str, str], extras: Iterab
 
 
 def admits(requirement: Requirement, version: str) -> bool:
-    """Return whether a version satisfies a requirement, even if it is a pre-release."""
+    """Return whether a version satisfies a requirement, even if it is a pre-release.
+
+    Args:
+        requirement: Only its version specifier counts.
+        version: A valid version (PEP 440), such as "2.0rc1".
+    """
     return all(each.contains(version, prereleases=True) for each in clauses(requirement.specifier))
 
 

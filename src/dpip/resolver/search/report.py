@@ -73,7 +73,9 @@ class Explanation(msgspec.Struct, frozen=True):
     """The proof as sentences, and its facts as data."""
 
     lines: tuple[str, ...]
+    """The steps of the proof for people to read, with the conclusion last."""
     bounds: tuple[Bound, ...] = ()
+    """The facts on which the proof is based, for programs to read."""
     hints: tuple[str, ...] = ()
     """What to change, the most useful first."""
     environment: str = ""

@@ -21,11 +21,13 @@ class UserRequirement(msgspec.Struct, frozen=True):
     """A requirement from the user. Its name is empty for a URL or path without `name @`."""
 
     requirement: Requirement
+    """Its name, versions, extras, marker and URL."""
     origin: str = "the command line"
     """Where the user wrote it, such as "requirements.txt, line 3"."""
     hashes: tuple[str, ...] = ()
     """Allowed hashes, as `sha256:…`; empty: any file is allowed."""
     editable: bool = False
+    """Whether it is installed in editable mode, as with `-e`."""
     only_dependencies: bool = False
     """What it requires is wanted, but not the project itself."""
     written: str = ""
@@ -45,13 +47,22 @@ class FormatControl(msgspec.Struct, frozen=True):
     no_wheels: frozenset[str] = frozenset()
     """Normalized names, or ":all:"."""
     no_sdists: frozenset[str] = frozenset()
+    """Normalized names or ":all:", for which only wheels are used."""
 
     def allows_wheels(self, name: str) -> bool:
-        """Return whether wheels of a project may be used."""
+        """Return whether wheels of a project may be used.
+
+        Args:
+            name: The normalized name of the project (PEP 503).
+        """
         return name not in self.no_wheels and (ALL not in self.no_wheels or name in self.no_sdists)
 
     def allows_sdists(self, name: str) -> bool:
-        """Return whether source distributions of a project may be used."""
+        """Return whether source distributions of a project may be used.
+
+        Args:
+            name: The normalized name of the project (PEP 503).
+        """
         return name not in self.no_sdists and (ALL not in self.no_sdists or name in self.no_wheels)
 
 
@@ -75,7 +86,9 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """Everything that determines the solution, besides the facts."""
 
     requirements: tuple[UserRequirement, ...]
+    """What the user wants installed."""
     target: Target
+    """The Python and the platform to install for."""
     constraints: tuple[UserRequirement, ...] = ()
     """Limit the versions of projects that something else requires."""
     overrides: tuple[UserRequirement, ...] = ()
@@ -83,15 +96,19 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     sources: tuple[PackageSource, ...] = ()
     """Where packages come from if they are needed, in place of the indexes."""
     resolution: Resolution = "highest"
+    """Whether the highest or the lowest versions are preferred."""
     releases: ReleaseControl = ReleaseControl()
+    """For which projects pre-releases are allowed or forbidden."""
     exclude_newer: float | None = None
     """Seconds since the epoch; files uploaded at or after this time are ignored."""
     exclude_newer_packages: Mapping[str, float] = msgspec.field(default_factory=dict)
     """The same for single projects, in place of `exclude_newer`."""
     formats: FormatControl = FormatControl()
+    """For which projects wheels or source archives are forbidden."""
     prefer_binary: bool = False
     """Prefer versions with a compatible wheel to newer ones without."""
     ignore_requires_python: bool = False
+    """Also accept releases whose Requires-Python excludes the target."""
     no_dependencies: bool = False
     """Pin only what the user requires."""
     require_hashes: bool = False

@@ -17,7 +17,9 @@ class Pin(msgspec.Struct, frozen=True):
     """The version that was chosen for a project, with its files."""
 
     name: str
+    """The normalized name of the project (PEP 503)."""
     version: str
+    """The normalized version (PEP 440)."""
     file: CandidateFile
     """The file to install: the most specific compatible wheel, else the source archive."""
     files: tuple[CandidateFile, ...]
@@ -37,6 +39,7 @@ class Pin(msgspec.Struct, frozen=True):
     written: str = ""
     """That URL, or the index of its source, as the user wrote it, if it is known."""
     editable: bool = False
+    """Whether it is installed in editable mode, as with `-e`."""
     wanted_by: tuple[str, ...] = ()
     """Names of the projects that require it, and origins of the user's requirements, sorted."""
     kept_hashes: tuple[str, ...] = ()
@@ -52,7 +55,9 @@ class Solution(msgspec.Struct, frozen=True):
     """Pins, sorted by name (and by version if environments differ)."""
 
     pins: tuple[Pin, ...]
+    """All packages to install, including indirect dependencies."""
     warnings: tuple[str, ...] = ()
+    """Lines for the user, such as about a yanked version."""
     environments: tuple[str, ...] = ()
     """Markers of the parts that were solved separately; empty if there was one part."""
 
@@ -61,6 +66,7 @@ class Impossible(msgspec.Struct, frozen=True):
     """There is no solution."""
 
     explanation: Explanation
+    """Which requirements conflict, and what the user can change."""
 
 
 Outcome = Solution | Impossible | FactRequest

@@ -14,7 +14,12 @@ if TYPE_CHECKING:
 
 
 def sources_of(name: str, sources: Iterable[PackageSource]) -> list[PackageSource]:
-    """Return the sources that are for a package."""
+    """Return the sources that are for a package.
+
+    Args:
+        name: The normalized name of the project (PEP 503).
+        sources: The sources to choose from, whose names may be shell patterns.
+    """
     return [each for each in sources if fnmatchcase(name, each.name)]
 
 

@@ -48,7 +48,11 @@ _ARCHIVES = (".whl", *SDIST_SUFFIXES)
 
 
 class HtmlPage:
-    """The files of a page with their URLs as written, its `base`, `meta` elements and serial."""
+    """The files of a page with their URLs as written, its `base`, `meta` elements and serial.
+
+    Args:
+        text: The decoded HTML of a project page (PEP 503) or of a page of links.
+    """
 
     def __init__(self, text: str) -> None:
         """Raises UpstreamInvalid if the page has an unsupported API version."""
@@ -110,6 +114,12 @@ def decode_html_page(
     """Decode a project page. `name` is the requested project.
 
     Raises UpstreamInvalid if the page is not text, or has an unsupported API version.
+
+    Args:
+        raw: The uncompressed body of the page.
+        name: The name that the result gets, because HTML pages have no field for it.
+        base_url: The URL against which relative links are resolved.
+        charset: The encoding from the Content-Type header.
     """
     try:
         page = HtmlPage(raw.decode(charset))
@@ -165,7 +175,11 @@ def _metadata(attributes: Mapping[str, str]) -> dict[str, str] | None:
 
 
 def encode_html_page(project: Project) -> bytes:
-    """Encode a project page as HTML 5, with one line for each file."""
+    """Encode a project page as HTML 5, with one line for each file.
+
+    Args:
+        project: The page, whose files have the URLs that the links are to have.
+    """
     name = escape(project.name)
     meta = [("pypi:repository-version", project.api_version)]
     if project.status != "active" or project.status_reason is not None:
@@ -213,7 +227,11 @@ def _fragment(hashes: Mapping[str, str]) -> str:
 
 
 def encode_html_entry(entry: ProjectEntry) -> bytes:
-    """Encode an entry of the project list."""
+    """Encode an entry of the project list.
+
+    Args:
+        entry: The project, whose link is its normalized name.
+    """
     return f'    <a href="{normalize(entry.name)}/">{escape(entry.name)}</a><br>\n'.encode()
 
 

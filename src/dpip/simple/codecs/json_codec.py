@@ -99,6 +99,10 @@ def decode_json_page(raw: bytes, *, base_url: str = "") -> Project:
     """Decode a project page. Relative URLs are resolved against `base_url`.
 
     Raises UpstreamInvalid if it is not a project page of API version 1.
+
+    Args:
+        raw: The uncompressed body of the page, in JSON (PEP 691).
+        base_url: The URL from which the page came, after redirects.
     """
     page = _decode(raw)
     if page.name is None:
@@ -124,7 +128,11 @@ def decode_json_page(raw: bytes, *, base_url: str = "") -> Project:
 
 
 def decode_files(raw: bytes) -> Iterator[File]:
-    """Decode only the files of a page, with their URLs as written. Raises UpstreamInvalid."""
+    """Decode only the files of a page, with their URLs as written. Raises UpstreamInvalid.
+
+    Args:
+        raw: The uncompressed body of the page, in JSON (PEP 691).
+    """
     rows = _decode(raw).files
     if rows is msgspec.UNSET:
         raise UpstreamInvalid("the project page has no field `files`")
@@ -147,7 +155,11 @@ def _usable(rows: list[_File]) -> list[_File]:
 
 
 def decode_file(row: object) -> File:
-    """Decode a file object of a project page. Raises UpstreamInvalid."""
+    """Decode a file object of a project page. Raises UpstreamInvalid.
+
+    Args:
+        row: One parsed element of the page's `files` (PEP 691), which is validated here.
+    """
     try:
         item = msgspec.convert(row, _File)
     except msgspec.ValidationError as error:
@@ -207,6 +219,10 @@ def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -
 
     `served_at` are the URLs of the files on a node. There, all readable wheels have a metadata file
     (PEP 658), because the node can read it from the wheel.
+
+    Args:
+        project: The page with all files that are to be listed.
+        served_at: One URL for each file, in order; None keeps their own.
     """
     rows = list(map(_sent, project.files))
     if served_at is not None:
@@ -233,7 +249,11 @@ def encode_json_page(project: Project, served_at: Sequence[str] | None = None) -
 
 
 def encode_file(file: File) -> dict[str, object]:
-    """Encode a file object of a project page."""
+    """Encode a file object of a project page.
+
+    Args:
+        file: The file, whose URL is written as it is.
+    """
     row: dict[str, object] = msgspec.to_builtins(_sent(file))
     return row
 

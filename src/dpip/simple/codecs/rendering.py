@@ -41,15 +41,24 @@ class RenderedPage:
     """
 
     json: bytes
+    """The uncompressed page in JSON (PEP 691)."""
     etag: str
     last_serial: int | None = None
+    """The index's number for the last change of the project; None if it has none."""
     json_gzip: bytes = b""
+    """`json`, compressed with gzip."""
     html: bytes = b""
+    """The uncompressed page in HTML (PEP 503)."""
     html_gzip: bytes = b""
+    """`html`, compressed with gzip."""
 
 
 def file_key(file: File) -> str:
-    """Return the key of a file in served URLs."""
+    """Return the key of a file in served URLs.
+
+    Args:
+        file: A file of a page. Its key is its SHA-256, or without one is made from its URL.
+    """
     sha256 = file.sha256
     if sha256 is not None and _SHA256.fullmatch(sha256):
         return sha256
@@ -59,7 +68,11 @@ def file_key(file: File) -> str:
 
 
 def file_keys(files: Sequence[File]) -> list[str]:
-    """Return `file_key` of each file. All are checked at once, which is several times faster."""
+    """Return `file_key` of each file. All are checked at once, which is several times faster.
+
+    Args:
+        files: The files of a page. The result has the same order.
+    """
     keys = [file.hashes.get("sha256", "") for file in files]
     if set(map(len, keys)) == {64} and _consist_of(keys, _HEX):
         return keys
@@ -72,7 +85,11 @@ def is_file_key(text: str) -> bool:
 
 
 def served_urls(files: Sequence[File]) -> list[str]:
-    """Return the URLs of files on the node, relative to the project page."""
+    """Return the URLs of files on the node, relative to the project page.
+
+    Args:
+        files: The files of a page. The result has the same order.
+    """
     names = [file.filename for file in files]
     if not _consist_of(names, _UNRESERVED):
         names = list(map(quote, names))
@@ -87,6 +104,10 @@ def render(project: Project, urls: Sequence[str] | None = None) -> RenderedPage:
     """Render a page with a URL for each file; by default, the node's own.
 
     Call it in a thread if there are thousands of files.
+
+    Args:
+        project: The page. If it is quarantined, no file is listed.
+        urls: One URL for each of its files, in order.
     """
     if project.status == "quarantined":
         project, urls = replace(project, files=()), ()

@@ -89,6 +89,7 @@ class RequestedFile:
     """
 
     key: str
+    """The key of the file in the node's URLs (`file_key`), usually its SHA-256 in hexadecimal."""
     filename: str
     """It ends with METADATA_SUFFIX if the metadata of an archive is wanted."""
     only_stored: bool
@@ -101,7 +102,14 @@ class RequestedFile:
 
     @classmethod
     def of(cls, request: Request, key: str, filename: str) -> RequestedFile:
-        """Return a file as a request asks for it."""
+        """Return a file as a request asks for it.
+
+        Args:
+            request: The client's HTTP request, whose Cache-Control may forbid asking other servers.
+            key: The key of the file in the node's URLs (`file_key`), usually its SHA-256 in
+                hexadecimal.
+            filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+        """
         only_stored = ONLY_STORED in (header(request, b"cache-control") or "")
         return cls(key, filename, only_stored)
 
@@ -331,6 +339,12 @@ async def file_chunks(
     """Yield `count` bytes of a file. Raises FileNotFound if it is shorter.
 
     A local file is read in the event loop, because a thread would cost more than the read.
+
+    Args:
+        file: A seekable file, which the caller closes.
+        offset: The position of the first byte, counted from 0.
+        count: The exact number of bytes to yield.
+        is_local: Whether it is on a local disk; otherwise it is read in a thread.
     """
     file.seek(offset)
     while count:

@@ -67,8 +67,11 @@ class FileServer:
     """Serves the files of an index, without access control."""
 
     files: FileSource
+    """Finds stored files, and downloads the others."""
     get_page: Callable[[PageRequest], Awaitable[Page]]
+    """Returns a project's page, which is read again if a file is not listed."""
     offline: bool = False
+    """Whether the node runs without asking its indexes."""
     stored_metadata: Callable[[str], bytes | None] = lambda _: None
     """Returns the metadata of a file by its key, if that needs no download."""
     renews_links: bool = True
@@ -78,7 +81,12 @@ class FileServer:
     """
 
     async def answer(self, request: Request, file: RequestedFile) -> Response:
-        """Return a file. Raises FileNotFound, BadRequest and the errors of the source."""
+        """Return a file. Raises FileNotFound, BadRequest and the errors of the source.
+
+        Args:
+            request: The client's HTTP request, which may be conditional or ask for a range.
+            file: The key and the name from the request's path.
+        """
         key, filename = file.key, file.filename
         if not filename:
             raise FileNotFound("unknown path, use /files/<key>/<filename>")

@@ -29,7 +29,12 @@ MEDIA_TYPE = "application/vnd.pypi.integrity.v1+json"
 async def provenance_of_download(
     find: Callable[[str, str], Awaitable[bytes]], _request: Request, file: RequestedFile
 ) -> Response:
-    """Answer for a file of another index. `find` returns its provenance by key and name."""
+    """Answer for a file of another index. `find` returns its provenance by key and name.
+
+    Args:
+        find: Returns the provenance object (PEP 740) as JSON.
+        file: The distribution that the request is about.
+    """
     if not is_file_key(file.key):
         raise FileNotFound(f"no provenance for {file.filename[:200]!r}")
     return Response(await find(file.key, file.filename), media_type=MEDIA_TYPE)
@@ -38,7 +43,12 @@ async def provenance_of_download(
 async def provenance_of_upload(
     find: Callable[[str], str | None], _request: Request, filename: str
 ) -> Response:
-    """Answer for an uploaded file. `find` returns its attestations as a JSON list, or None."""
+    """Answer for an uploaded file. `find` returns its attestations as a JSON list, or None.
+
+    Args:
+        find: Called with the name of the file.
+        filename: The name of the file without a folder, such as "lamp-1.0.tar.gz".
+    """
     if (attestations := find(filename)) is None:
         raise FileNotFound(f"no provenance for {filename[:200]!r}")
     bundle = {"publisher": {"kind": "upload"}, "attestations": msgspec.json.decode(attestations)}

@@ -61,7 +61,10 @@ class NoVulnerabilityData(DpipError):
 class JsonResponses:
     """Answers requests for the JSON API from project pages.
 
-    Single versions need `read_metadata`, which returns the metadata of a file by its key and name.
+    Args:
+        pages: Returns the pages that this client may see.
+        read_metadata: Returns the metadata of a file by its key and name. Without it, single
+            versions are not described.
     """
 
     def __init__(self, pages: PageSource, read_metadata: ReadMetadata | None = None) -> None:
@@ -69,7 +72,13 @@ class JsonResponses:
         self._read_metadata = read_metadata
 
     async def answer(self, request: Request, name: str, version: str = "") -> Response:
-        """Describe a project, or one version. Raises the errors of `PageSource.get`."""
+        """Describe a project, or one version. Raises the errors of `PageSource.get`.
+
+        Args:
+            request: The client's HTTP request, whose User-Agent says whether it writes lock files.
+            name: The project's name from the path, in any spelling.
+            version: The version to describe; empty for the whole project.
+        """
         page = await self.read(request, name, version)
         files = (await page.decode()).files
         return await self.respond(request, page, served_urls(files), version)
@@ -79,6 +88,11 @@ class JsonResponses:
 
         It has all files even during an outage: tools copy them into lock files, and poetry caches
         them for ever.
+
+        Args:
+            request: The client's HTTP request, whose User-Agent says whether it writes lock files.
+            name: The project's name from the path, in any spelling.
+            version: The version to describe; empty for the whole project.
         """
         if version and not (self._read_metadata and locks_all_files(request)):
             raise NoVulnerabilityData("this node does not know all about a release")
@@ -89,7 +103,14 @@ class JsonResponses:
     async def respond(
         self, request: Request, page: Page, urls: Sequence[str], version: str
     ) -> Response:
-        """Describe a page with a URL for each of its files, or one version on it."""
+        """Describe a page with a URL for each of its files, or one version on it.
+
+        Args:
+            request: The client's HTTP request, which gives the origin for absolute URLs.
+            page: The result of `read`.
+            urls: One URL for each file of the page, in order.
+            version: The version to describe; empty for the whole project.
+        """
         project = await page.decode()
         if project.status == "quarantined":
             raise ProjectNotFound(f"{page.name!r} is quarantined")

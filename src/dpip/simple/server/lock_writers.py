@@ -16,5 +16,9 @@ _USER_AGENTS = re.compile(
 
 
 def locks_all_files(request: Request) -> bool:
-    """Return whether the client of a request may write all files of a release into a lock file."""
+    """Return whether the client of a request may write all files of a release into a lock file.
+
+    Args:
+        request: The client's HTTP request; its User-Agent decides.
+    """
     return _USER_AGENTS.match(header(request, b"user-agent") or "") is not None

@@ -67,7 +67,9 @@ class RenderedPages:
     async def get(self, page: Page, tool: str | None = None) -> RenderedPage:
         """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid.
 
-        With a `tool`, it has the placeholders for that tool.
+        Args:
+            page: A page after all filters.
+            tool: "pip" or "uv" to add the placeholders for that tool; None for none.
         """
         key = page.content.version, tool
         if (rendered := self._pages.get(key)) is None:
@@ -79,7 +81,12 @@ class RenderedPages:
     ) -> Response:
         """Answer `/simple/<name>`, with the name as it is written, such as "Flask/", or empty.
 
-        `with_placeholders` is for tools that run without a command of dpip, see `placeholders.py`.
+        Args:
+            pages: Returns the pages that this client may see.
+            request: The client's HTTP request, whose headers choose the format and the freshness.
+            name: The rest of the path; empty for the list of projects.
+            with_placeholders: Whether to explain withheld releases to tools that run without a
+                command of dpip, see `placeholders.py`.
         """
         if not name:
             return await _project_list(pages, request)
@@ -102,7 +109,11 @@ async def page_response(
 ) -> Response:
     """Return a page in the format that the client prefers, or 304 if the client has it.
 
-    Clients may cache it for `max_age` seconds.
+    Args:
+        request: The client's HTTP request, with Accept, Accept-Encoding and If-None-Match.
+        page: The result of `render`.
+        is_stale: Whether the index has failed to confirm the page, so that clients must ask again.
+        max_age: Seconds for which clients other than pip may cache it.
     """
     form, gzipped = _negotiate(request)
     known = header(request, b"if-none-match")
@@ -155,7 +166,14 @@ async def redirect_to_root(_request: Request) -> Response:
 
 
 def page_request(request: Request, name: str, confirmed_since: float | None = None) -> PageRequest:
-    """Return what a client needs of the page of a normalized name. Raises for an invalid name."""
+    """Return what a client needs of the page of a normalized name. Raises for an invalid name.
+
+    Args:
+        request: The client's HTTP request, whose User-Agent and Cache-Control are read.
+        name: The normalized name of the project (PEP 503).
+        confirmed_since: When the client's install began, in seconds since the epoch; None if that
+            is unknown.
+    """
     if not is_valid_name(name):
         raise _unknown(name)
     purpose = Purpose.LOCK if locks_all_files(request) else Purpose.INSTALL
@@ -174,7 +192,11 @@ def page_request(request: Request, name: str, confirmed_since: float | None = No
 
 
 def freshness_of(request: Request) -> Freshness:
-    """Return how current a page must be, by the Cache-Control header of a request."""
+    """Return how current a page must be, by the Cache-Control header of a request.
+
+    Args:
+        request: The client's HTTP request. Without that header, a recent page will do.
+    """
     directives = (header(request, b"cache-control") or "").lower().split(",")
     wanted = set(map(str.strip, directives))
     if ONLY_STORED in wanted:
@@ -229,6 +251,10 @@ def redirect_to_normalized(request: Request, written: str) -> Response | None:
     """Return a redirect, unless the last part of a page's path is a normalized name with a slash.
 
     The target is relative, so it works under any host name.
+
+    Args:
+        request: The client's HTTP request, whose query is kept.
+        written: The last part of its path, such as "Flask" or "flask/".
     """
     name, has_slash = written.removesuffix("/"), written.endswith("/")
     if has_slash and name == normalize(name):
@@ -250,7 +276,11 @@ def _unknown(name: str) -> ProjectNotFound | BadRequest:
 
 
 def naming_outage(response: Response) -> Response:
-    """Say in a response that the node has answered for a host that is down."""
+    """Say in a response that the node has answered for a host that is down.
+
+    Args:
+        response: It is changed in place, and only if its status is 200.
+    """
     if response.status_code == 200 and STALE_MARK not in response.headers:
         for name, value in STALE.items():
             response.headers.append(name, value)

@@ -61,7 +61,12 @@ class ReleaseWithheld(DpipError):
 
 
 def tool_for_placeholders(request: Request, page: Page) -> str | None:
-    """Return "pip" or "uv" if a page needs placeholders, and the client is known to skip them."""
+    """Return "pip" or "uv" if a page needs placeholders, and the client is known to skip them.
+
+    Args:
+        request: The client's HTTP request, whose User-Agent names the tool.
+        page: A page after all filters, which may have withheld releases.
+    """
     agent = (header(request, b"user-agent") or "") if page.withheld_releases else ""
     if (pip := _PIP.match(agent)) and (int(pip[1]), int(pip[2])) >= FIRST_PIP:
         return "pip"
@@ -71,7 +76,14 @@ def tool_for_placeholders(request: Request, page: Page) -> str | None:
 def render_with_placeholders(
     page: Page, tool: str, urls: Sequence[str] | None = None, folder: str = ""
 ) -> RenderedPage:
-    """Render a page as `render` does, with placeholders whose links start with `folder`. Blocks."""
+    """Render a page as `render` does, with placeholders whose links start with `folder`. Blocks.
+
+    Args:
+        page: A page with withheld releases.
+        tool: "pip" or "uv", from `tool_for_placeholders`.
+        urls: One URL for each real file, in order. Default: the node's own.
+        folder: The prefix for the links of placeholders; empty for links relative to the page.
+    """
     project, placeholders = page.content.project, _placeholders(page)
     # An extended project may have a release from two pages. uv would prefer the placeholder.
     for file in project.files:
@@ -92,14 +104,25 @@ def render_with_placeholders(
 
 
 def project_of_placeholder(path: str) -> str | None:
-    """Return the project, if a path ends with the name of a placeholder or of its metadata."""
+    """Return the project, if a path ends with the name of a placeholder or of its metadata.
+
+    Args:
+        path: The path of a request, of which only the last part counts.
+    """
     filename = path.rpartition("/")[2].removesuffix(_METADATA)
     name = project_from_filename(filename) if filename.endswith(_SUFFIX) else None
     return name if name and is_valid_name(name) else None
 
 
 async def answer_for_placeholder(pages: PageSource, name: str, path: str) -> Response:
-    """Return the metadata of a placeholder. For the wheel, raises ReleaseWithheld."""
+    """Return the metadata of a placeholder. For the wheel, raises ReleaseWithheld.
+
+    Args:
+        pages: Returns the pages that this client may see.
+        name: The project, from `project_of_placeholder`.
+        path: The path of the request, which ends with the placeholder's name or that of its
+            metadata.
+    """
     filename = path.rpartition("/")[2].removesuffix(_METADATA)
     for version, file in _placeholders(await pages.get(PageRequest(name))).items():
         if file.filename != filename:

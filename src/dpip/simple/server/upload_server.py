@@ -30,8 +30,12 @@ if TYPE_CHECKING:
 class UploadServer:
     """Authenticates the client, writes its file to a temporary directory, and hands it on.
 
-    `scratch` must be on the same file system as the store, so that accepted files can be moved
-    without copying.
+    Args:
+        tokens: Says what the token of a client may upload.
+        uploads: Stores each file that has passed the checks.
+        scratch: The folder for temporary files. It must be on the same file system as the store, so
+            that accepted files can be moved without copying.
+        max_file_size: The limit for one file, in bytes.
     """
 
     def __init__(
@@ -43,7 +47,11 @@ class UploadServer:
         self._max_file_size = max_file_size
 
     async def answer(self, request: Request) -> Response:
-        """Answer one request."""
+        """Answer one request.
+
+        Args:
+            request: A POST with a token and a multipart form, as twine sends it.
+        """
         try:
             require_method(request, POST)
             warning = await self._receive(request)
