@@ -16,6 +16,7 @@ from dpip.resolver.formats.lock_parser import (
     locked_packages,
 )
 from dpip.resolver.formats.read_locks import Lock
+from dpip.resolver.locking import read_earlier_lock
 from dpip.resolver.markers.environment import target
 
 LINUX, WINDOWS = target("3.12.4", "linux"), target("3.12.4", "windows")
@@ -303,3 +304,12 @@ def test_old_formats_have_their_files_at_the_end(name: str, key: str) -> None:
 def test_a_key_that_would_exhaust_the_parser_is_refused(part: str) -> None:
     with pytest.raises(BadLockFile, match="more than 32 parts"):
         locked_packages("uv.lock", f"{part * 500}a = 1")
+
+
+def test_an_earlier_requirements_file_is_read_as_pip_reads_it() -> None:
+    text = f"-r other.txt\nLamp (==1.0);os_name=='nt' --hash='{HASH}'\n"
+    [pin] = read_earlier_lock(text, "requirements", {}).pins
+    assert (pin.name, pin.version, pin.marker) == ("lamp", "1.0", "os_name=='nt'")
+    assert pin.files == (("", "a" * 64),)
+    with pytest.raises(ValueError, match="line 3"):
+        read_earlier_lock(f"{text}desk==1.0 --hush={HASH}", "requirements", {})
