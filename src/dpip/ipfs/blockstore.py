@@ -45,15 +45,27 @@ class Blockstore(Protocol):
     """
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes."""
+        """Return the block's bytes.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         ...
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes without reading it, or raise NotFound."""
+        """Return the block's length in bytes without reading it, or raise NotFound.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         ...
 
     def has(self, cid: CID) -> bool:
-        """Return whether the store has the block."""
+        """Return whether the store has the block.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         try:
             self.size(cid)
         except NotFound:
@@ -68,6 +80,9 @@ class WritableBlockstore(Blockstore, Protocol):
         """Store verified blocks. Storing one twice has no effect.
 
         When it returns, all blocks are stored; after an error, some may be.
+
+        Args:
+            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
         """
         ...
 
@@ -84,21 +99,37 @@ class MemoryBlockstore:
         self.put(blocks)
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes, or raise NotFound."""
+        """Return the block's bytes, or raise NotFound.
+
+        Args:
+            cid: The identifier of the block. Only its multihash counts, not its version or codec.
+        """
         try:
             return self._blocks[cid.multihash]
         except KeyError:
             raise NotFound(f"no block {cid}") from None
 
     def has(self, cid: CID) -> bool:
-        """Return whether the store has the block."""
+        """Return whether the store has the block.
+
+        Args:
+            cid: The identifier of the block. Only its multihash counts, not its version or codec.
+        """
         return cid.multihash in self._blocks
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes, or raise NotFound."""
+        """Return the block's length in bytes, or raise NotFound.
+
+        Args:
+            cid: The identifier of the block. Only its multihash counts, not its version or codec.
+        """
         return len(self.get(cid))
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks."""
+        """Store the blocks.
+
+        Args:
+            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
+        """
         for block in blocks:
             self._blocks[block.cid.multihash] = block.data

@@ -161,14 +161,22 @@ class FileBlockstore(Blockstore):
             file.seek(start + length)
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes. Raises ContentMismatch if they are damaged in the file."""
+        """Return the block's bytes. Raises ContentMismatch if they are damaged in the file.
+
+        Args:
+            cid: The identifier of the block, which is looked for in the file first.
+        """
         if (place := self._places.get(cid.multihash)) is None:
             return self._inner.get(cid)
         self._file.seek(place[0])
         return verify(cid, self._file.read(place[1]))
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes."""
+        """Return the block's length in bytes.
+
+        Args:
+            cid: The identifier of the block, which is looked for in the file first.
+        """
         place = self._places.get(cid.multihash)
         return self._inner.size(cid) if place is None else place[1]
 
@@ -227,7 +235,11 @@ class ByteRange:
 
     @classmethod
     def parse(cls, text: str) -> ByteRange:
-        """Parse `from:to`, where `to` may be `*`. Raises InvalidArgument."""
+        """Parse `from:to`, where `to` may be `*`. Raises InvalidArgument.
+
+        Args:
+            text: The value of the parameter `entity-bytes`, such as "0:1023" or "-1024:*".
+        """
         first, _, last = text.partition(":")
         try:
             found = cls(int(first), None if last == "*" else int(last))
@@ -243,7 +255,11 @@ class ByteRange:
         return found
 
     def within(self, size: int) -> tuple[int, int]:
-        """Return start and stop for a file of this size; start ≥ stop if the range is empty."""
+        """Return start and stop for a file of this size; start ≥ stop if the range is empty.
+
+        Args:
+            size: The length of the whole file in bytes.
+        """
         start = self.first if self.first >= 0 else max(0, size + self.first)
         if self.last is None:
             return start, size

@@ -54,12 +54,23 @@ class CID:
 
     @classmethod
     def v1(cls, codec: int, multihash: bytes) -> CID:
-        """Return the CIDv1 for a codec and a multihash, without checking them."""
+        """Return the CIDv1 for a codec and a multihash, without checking them.
+
+        Args:
+            codec: The multicodec number of the block's format, such as `RAW`.
+            multihash: The binary multihash: hash code, length and digest.
+        """
         return cls((_V1_PREFIX.get(codec) or b"\x01" + varint.encode(codec)) + multihash)
 
     @classmethod
     def of(cls, data: bytes | memoryview, codec: int = RAW, hash_code: int = SHA2_256) -> CID:
-        """Hash `data` and return its CIDv1."""
+        """Hash `data` and return its CIDv1.
+
+        Args:
+            data: The whole block.
+            codec: The multicodec number of its format, such as `DAG_PB`.
+            hash_code: The multicodec number of the hash function.
+        """
         return cls.v1(codec, multihash_of(data, hash_code))
 
     @classmethod
@@ -75,6 +86,10 @@ class CID:
         """Parse the binary CID at offset `at`; return it and the offset after it.
 
         Raises InvalidCid.
+
+        Args:
+            data: Bytes that contain a binary CID, and perhaps more after it.
+            at: The position of the CID's first byte.
         """
         end = at + 34 if data[at : at + 2] == _SHA256_PREFIX else _v1_end(data, at)
         if end > len(data):
@@ -83,7 +98,11 @@ class CID:
 
     @classmethod
     def parse(cls, text: str) -> CID:
-        """Parse a CID in text form, v0 (Qm…) or multibase. Raises InvalidCid."""
+        """Parse a CID in text form, v0 (Qm…) or multibase. Raises InvalidCid.
+
+        Args:
+            text: A bare CID such as "bafy…", without `/ipfs/` or a path.
+        """
         if len(text) == 46 and text.startswith("Qm"):
             return cls.from_bytes(multibase.decode_base58(text))
         cid = cls.from_bytes(multibase.decode(text))

@@ -36,13 +36,21 @@ class ObservedBlockstore(Blockstore):
         self._sink = sink
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes."""
+        """Return the block's bytes.
+
+        Args:
+            cid: The identifier of the block, which is passed to the inner store.
+        """
         data = self._inner.get(cid)
         self._sink(Block(cid, data))
         return data
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes."""
+        """Return the block's length in bytes.
+
+        Args:
+            cid: The identifier of the block, which is passed to the inner store.
+        """
         return self._inner.size(cid)
 
 
@@ -63,7 +71,11 @@ class CachedBlockstore(Blockstore):
         self._lock = threading.Lock()
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes. All waiting threads get the same result or error."""
+        """Return the block's bytes. All waiting threads get the same result or error.
+
+        Args:
+            cid: The identifier of the block, which is looked for in memory first.
+        """
         key, own = cid.multihash, Future[bytes]()
         with self._lock:
             if key in self._blocks:
@@ -81,7 +93,11 @@ class CachedBlockstore(Blockstore):
         return request.result()
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes."""
+        """Return the block's length in bytes.
+
+        Args:
+            cid: The identifier of the block, which is passed to the inner store.
+        """
         return self._inner.size(cid)
 
 
@@ -99,7 +115,11 @@ class FailoverBlockstore(Blockstore):
         self._stores = tuple(stores)
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes from the first store that has it."""
+        """Return the block's bytes from the first store that has it.
+
+        Args:
+            cid: The identifier of the block, for which the stores are asked in order.
+        """
 
         def read(store: Blockstore) -> bytes:
             return store.get(cid) if store is self._stores[0] else verify(cid, store.get(cid))
@@ -107,7 +127,11 @@ class FailoverBlockstore(Blockstore):
         return self._first(cid, read)
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes."""
+        """Return the block's length in bytes.
+
+        Args:
+            cid: The identifier of the block, for which the stores are asked in order.
+        """
         return self._first(cid, lambda store: store.size(cid))
 
     def _first(self, cid: CID, ask: Callable[[Blockstore], T]) -> T:
@@ -144,17 +168,29 @@ class BufferedBlockstore(WritableBlockstore):
         self._size = 0
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes."""
+        """Return the block's bytes.
+
+        Args:
+            cid: The identifier of the block, which is looked for in memory first.
+        """
         block = self._blocks.get(cid.multihash)
         return self._inner.get(cid) if block is None else block.data
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes."""
+        """Return the block's length in bytes.
+
+        Args:
+            cid: The identifier of the block, which is looked for in memory first.
+        """
         block = self._blocks.get(cid.multihash)
         return self._inner.size(cid) if block is None else len(block.data)
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks."""
+        """Store the blocks.
+
+        Args:
+            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
+        """
         for block in blocks:
             if block.cid.multihash not in self._blocks:
                 self._blocks[block.cid.multihash] = block

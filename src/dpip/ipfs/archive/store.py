@@ -57,7 +57,12 @@ class StoredArchive:
     """Whether the store keeps this archive even after `delete`, so that evicting it is no use."""
 
     def read(self, offset: int = 0, length: int = -1) -> bytes:
-        """Return a range of the bytes, or all."""
+        """Return a range of the bytes, or all.
+
+        Args:
+            offset: The position of the first byte, counted from 0.
+            length: The most bytes to return; -1 for all up to the end.
+        """
         with self.open() as file:
             file.seek(offset)
             return file.read(length)
@@ -105,6 +110,10 @@ class ArchiveStore(Protocol):
         """Return an archive; `filename` is a hint that makes it faster.
 
         Event loops call this: a remote store has to remember what it holds.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+            filename: Its probable file name, which saves a search.
         """
         ...
 
@@ -113,11 +122,21 @@ class ArchiveStore(Protocol):
 
         It is visible only once it is complete, and survives a power cut from then on. After an
         error the source is still there. Raises InvalidArgument for a name that is a path.
+
+        Args:
+            source: The file to move, in the store's `scratch` folder.
+            sha256: The SHA-256 of the archive in lower-case hexadecimal, which the caller has
+                verified.
+            filename: The archive's file name, without a folder.
         """
         ...
 
     def delete(self, sha256: str) -> None:
-        """Remove an archive; no error if there is none."""
+        """Remove an archive; no error if there is none.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+        """
         ...
 
     def __iter__(self) -> Iterator[StoredArchive]:
@@ -134,7 +153,11 @@ class SharedArchiveStore(ArchiveStore, Protocol):
     """A remote store that other homes use, too. These methods wait for the network."""
 
     def share(self, sha256: str) -> None:
-        """Let other homes adopt an archive. Never raises."""
+        """Let other homes adopt an archive. Never raises.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+        """
         ...
 
     def adopt(
@@ -148,8 +171,12 @@ class SharedArchiveStore(ArchiveStore, Protocol):
     ) -> tuple[StoredArchive, CID] | None:
         """Verify and add an archive that another home has shared, or return None.
 
-        If `blake2b` is given, the archive must have that BLAKE2b-256 digest too. Turn
-        `must_be_shared` off only for an archive that is known to belong to this home.
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+            filename: The archive's file name, without a folder.
+            max_size: The largest archive to accept, in bytes.
+            blake2b: The BLAKE2b-256 digest that it must have too, in hexadecimal; empty for any.
+            must_be_shared: Turn this off only for an archive that is known to belong to this home.
         """
         ...
 
@@ -183,7 +210,12 @@ class LocalArchives:
         return self._scratch
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
-        """Return an archive: one `stat` if `filename` is its name."""
+        """Return an archive: one `stat` if `filename` is its name.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+            filename: Its probable file name, which saves a search.
+        """
         if not is_sha256(sha256):
             return None
         # Text, because each request looks several times, and a Path costs more than the `stat`.
@@ -202,7 +234,14 @@ class LocalArchives:
         return None
 
     def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
-        """Move a finished file in: fsync, then one atomic rename."""
+        """Move a finished file in: fsync, then one atomic rename.
+
+        Args:
+            source: The file to move, in the store's `scratch` folder.
+            sha256: The SHA-256 of the archive in lower-case hexadecimal, which the caller has
+                verified.
+            filename: The archive's file name, without a folder.
+        """
         check_names(sha256, filename)
         folder = self._whole / sha256[:2] / sha256
         # The name of each new folder has to reach the disk too, or a power cut loses the archive.
@@ -219,7 +258,11 @@ class LocalArchives:
         return local_archive(path, sha256, about)
 
     def delete(self, sha256: str) -> None:
-        """Remove an archive. Its folder stays, because another process may be putting it back."""
+        """Remove an archive. Its folder stays, because another process may be putting it back.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+        """
         if is_sha256(sha256):
             for path in _entries(self._whole / sha256[:2] / sha256):
                 remove(path, self.scratch)

@@ -74,13 +74,20 @@ class CentralEntry(NamedTuple):
     """A member in the central directory. It occupies the bytes from `offset` to `end`."""
 
     name: str
+    """Its path in the archive."""
     flags: int
+    """The general purpose bits, such as `STREAMED`."""
     method: int
+    """The number of the compression method, such as `DEFLATED`."""
     crc: int
+    """The CRC-32 of the uncompressed content."""
     packed: int
+    """The compressed size in bytes."""
     size: int
+    """The uncompressed size in bytes."""
     offset: int
     central: slice
+    """Where its central header is in the archive."""
     end: int = 0
 
 
@@ -97,7 +104,12 @@ class ArchiveTail:
     data: bytes
 
     def get(self, at: int, count: int) -> Steps[bytes]:
-        """Return a part of the archive. Only requests data that is not in the tail."""
+        """Return a part of the archive. Only requests data that is not in the tail.
+
+        Args:
+            at: The position of the first byte, from the start of the whole archive.
+            count: The exact number of bytes; InvalidArchive is raised if there are fewer.
+        """
         if at >= self.start:
             found = self.data[at - self.start : at - self.start + count]
         else:
@@ -126,14 +138,21 @@ class ZipMember(NamedTuple):
     """Position of a member. Offsets and sizes are bytes of the archive."""
 
     name: str
+    """Its path in the archive."""
     method: int
+    """The number of the compression method, such as `DEFLATED`."""
     crc: int
+    """The CRC-32 of the uncompressed content."""
     content_size: int
+    """The uncompressed size in bytes."""
     local: slice
+    """Where its local header is."""
     stream: slice
+    """Where its compressed data is."""
     after: int
     """Size of the data descriptor, one of DESCRIPTORS."""
     central: slice
+    """Where its header in the central directory is."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -101,11 +101,19 @@ class Archives:
             self.files = LocalArchives(store.folder) if files is None else files
 
     def find(self, sha256: str) -> Archive | None:
-        """Return the record of an archive, or None."""
+        """Return the record of an archive, or None.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+        """
         return self._one("sha256", bytes.fromhex(sha256)) if is_sha256(sha256) else None
 
     def named(self, filename: str) -> Archive | None:
-        """Return the newest archive of that file name, or None."""
+        """Return the newest archive of that file name, or None.
+
+        Args:
+            filename: The archive's file name, without a folder.
+        """
         return self._one("filename", filename)
 
     def published_as(self, root: CID) -> Archive | None:
@@ -140,11 +148,20 @@ class Archives:
         return (archive for file in files if (archive := self.find(file.sha256)))
 
     def whole(self, archive: Archive) -> StoredArchive | None:
-        """Return the whole file of an archive if it is here."""
+        """Return the whole file of an archive if it is here.
+
+        Args:
+            archive: Its record, as `find` returns it.
+        """
         return self.files.find(archive.sha256, archive.filename)
 
     def has(self, sha256: str, filename: str | None = None) -> bool:
-        """Return whether an archive is here, whole or as a recipe."""
+        """Return whether an archive is here, whole or as a recipe.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+            filename: Its probable file name, which saves a search.
+        """
         if self.files.find(sha256, filename) is not None:
             return True
         archive = self.find(sha256)
@@ -154,8 +171,10 @@ class Archives:
     def add(self, sha256: str, *, search: Search | None = None, split: bool = True) -> Archive:
         """Add a complete file from `files` to the block store, and pin it. Raises NotFound.
 
-        `search` remembers compressor settings from one archive to the next. With `split=False` the
-        archive is not split into chunks, which is much faster.
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+            search: Remembers compressor settings from one archive to the next.
+            split: Whether the archive is split into chunks. Not splitting it is much faster.
         """
         archive = self.find(sha256)
         if archive is None:
@@ -181,6 +200,9 @@ class Archives:
 
         The file is kept for at least `size_limit.KEEP` seconds. Raises ContentMismatch or
         Unavailable if it cannot be rebuilt on this machine.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
         """
         archive = self.find(sha256)
         if archive is None:
@@ -198,7 +220,11 @@ class Archives:
         return whole
 
     def touch(self, sha256s: Iterable[str]) -> None:
-        """Update the last use of archives. Unknown ones are ignored."""
+        """Update the last use of archives. Unknown ones are ignored.
+
+        Args:
+            sha256s: Their SHA-256 hashes in hexadecimal.
+        """
         now = int(self.store.clock())
         with self.store.index.write() as db:
             db.executemany(
@@ -212,6 +238,10 @@ class Archives:
         `only_if` is called inside the write transaction, so nobody can pin the archive between its
         answer and the removal. Blocks are left to garbage collection. The file is deleted after the
         commit, so a crash in between leaves a new archive, not a lost one.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+            only_if: Gets the archive's record, and returns whether to remove it.
         """
         with self.store.index.write() as db:
             archive = self.find(sha256)
@@ -225,7 +255,11 @@ class Archives:
         return True
 
     def restore_blocks(self, archive: Archive) -> bool:
-        """Split a complete archive again, to restore its missing blocks."""
+        """Split a complete archive again, to restore its missing blocks.
+
+        Args:
+            archive: Its record, as `find` returns it.
+        """
         whole = self.whole(archive)
         if whole is None:
             return False

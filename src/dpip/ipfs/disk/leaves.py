@@ -45,7 +45,11 @@ class ArchiveBlockstore(WritableBlockstore):
         self._store = archives.store
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes, or raise NotFound. May rebuild an archive."""
+        """Return the block's bytes, or raise NotFound. May rebuild an archive.
+
+        Args:
+            cid: The identifier of a stored block, or of a leaf inside an archive.
+        """
         try:
             return self._store.get(cid)
         except NotFound:
@@ -62,7 +66,11 @@ class ArchiveBlockstore(WritableBlockstore):
             raise
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes, or raise NotFound."""
+        """Return the block's length in bytes, or raise NotFound.
+
+        Args:
+            cid: The identifier of a stored block, or of a leaf inside an archive.
+        """
         try:
             return self._store.size(cid)
         except NotFound:
@@ -72,7 +80,11 @@ class ArchiveBlockstore(WritableBlockstore):
             return slices[0][2]
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks. Leaves are stored too, because their archive may be removed."""
+        """Store the blocks. Leaves are stored too, because their archive may be removed.
+
+        Args:
+            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
+        """
         self._store.put(blocks)
 
     def _slices(self, cid: CID) -> list[Slice]:
@@ -91,24 +103,45 @@ class RestrictedBlockstore(ArchiveBlockstore, ABC):
 
     @abstractmethod
     def hides_archive(self, sha256: str) -> bool:
-        """Return whether no leaf may be read from an archive."""
+        """Return whether no leaf may be read from an archive.
+
+        Args:
+            sha256: The SHA-256 of the archive in lower-case hexadecimal.
+        """
 
     @abstractmethod
     def hides_block(self, cid: CID) -> bool:
-        """Return whether a block is hidden, such as the root of a hidden archive."""
+        """Return whether a block is hidden, such as the root of a hidden archive.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
 
     def note_served(self, cid: CID, data: bytes) -> None:
-        """Take note of a block that `get` returns. By default, nothing is noted."""
+        """Take note of a block that `get` returns. By default, nothing is noted.
+
+        Args:
+            cid: The identifier of the block.
+            data: Its bytes, as the caller of `get` receives them.
+        """
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes, or raise NotFound."""
+        """Return the block's bytes, or raise NotFound.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         self._check(cid)
         data = super().get(cid)
         self.note_served(cid, data)
         return data
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes, or raise NotFound."""
+        """Return the block's length in bytes, or raise NotFound.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         self._check(cid)
         return super().size(cid)
 

@@ -40,14 +40,24 @@ class Pins:
         self._store = store
 
     def add(self, cid: CID, name: str = "") -> None:
-        """Pin `cid` and everything below it. Adding a pin again has no effect."""
+        """Pin `cid` and everything below it. Adding a pin again has no effect.
+
+        Args:
+            cid: The root of the DAG.
+            name: A label that says who needs it. A root may have several.
+        """
         with self._store.index.write() as db:
             added = db.execute("INSERT OR IGNORE INTO pins VALUES (?, ?)", (cid.raw, name))
             if added.rowcount:
                 self._store.journal.write(Pinned(str(cid), name))
 
     def remove(self, cid: CID, name: str | None = None) -> bool:
-        """Remove the pin with this name, or all pins of `cid`. Return whether there was one."""
+        """Remove the pin with this name, or all pins of `cid`. Return whether there was one.
+
+        Args:
+            cid: The root of the DAG.
+            name: The label that was given to `add`; None for all labels.
+        """
         with self._store.index.write() as db:
             query = "DELETE FROM pins WHERE cid = ? AND name = ifnull(?, name)"
             gone = db.execute(query, (cid.raw, name))
@@ -63,18 +73,30 @@ class Pins:
             self._store.journal.write(Unpinned(None, name), Pinned(str(cid), name))
 
     def clear(self, name: str) -> None:
-        """Remove all pins with a name."""
+        """Remove all pins with a name.
+
+        Args:
+            name: The label that was given to `add`.
+        """
         with self._store.index.write() as db:
             if db.execute(_DROP_NAMED, (name,)).rowcount:
                 self._store.journal.write(Unpinned(None, name))
 
     def named(self, name: str) -> list[CID]:
-        """Return the roots that are pinned under a name, which is not that of automatic pins."""
+        """Return the roots that are pinned under a name, which is not that of automatic pins.
+
+        Args:
+            name: The label that was given to `add`.
+        """
         query = "SELECT cid FROM pins WHERE name = ? AND name <> 'archive' ORDER BY cid"
         return [CID(raw) for (raw,) in self._store.index.read(query, name)]
 
     def names_of(self, cid: CID) -> set[str]:
-        """Return the names under which a root is pinned."""
+        """Return the names under which a root is pinned.
+
+        Args:
+            cid: The root of the DAG, with the version and codec with which it was pinned.
+        """
         rows = self._store.index.read("SELECT name FROM pins WHERE cid = ?", cid.raw)
         return {name for (name,) in rows}
 

@@ -153,6 +153,9 @@ class DiskBlockstore:
         """Return the verified data of a block, or raise NotFound.
 
         Raises ContentMismatch if the data on disk is damaged.
+
+        Args:
+            cid: The identifier of the block. Only its multihash counts, not its version or codec.
         """
         # The lookup and the read are two steps, and no lock keeps other processes out in between.
         for _ in range(TRIES):
@@ -166,16 +169,28 @@ class DiskBlockstore:
         raise NotFound(f"the pack with block {cid} is missing")
 
     def has(self, cid: CID) -> bool:
-        """Return whether the store has the block."""
+        """Return whether the store has the block.
+
+        Args:
+            cid: The identifier of the block. Only its multihash counts, not its version or codec.
+        """
         row = self.index.read_one("SELECT 1 FROM blocks WHERE hash = ?", cid.multihash)
         return row is not None
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes, or raise NotFound."""
+        """Return the block's length in bytes, or raise NotFound.
+
+        Args:
+            cid: The identifier of the block. Only its multihash counts, not its version or codec.
+        """
         return self._find(cid)[2]
 
     def put(self, blocks: Iterable[Block]) -> None:
-        """Store the blocks. They are synced when this returns."""
+        """Store the blocks. They are synced when this returns.
+
+        Args:
+            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
+        """
         with Batch(self) as batch:
             for block in blocks:
                 batch.add(block)
@@ -185,7 +200,11 @@ class DiskBlockstore:
         return int(self.index.read_one("SELECT count(*) FROM blocks")[0])
 
     def write(self, blocks: Sequence[Block]) -> None:
-        """Write the blocks that are new, in one transaction."""
+        """Write the blocks that are new, in one transaction.
+
+        Args:
+            blocks: Blocks whose data the caller has hashed or verified; they are not checked again.
+        """
         with self.index.write() as db:
             now = int(self.clock())
             # A block that is stored already may be garbage that is about to be collected. Touching
@@ -258,7 +277,11 @@ class Batch:
             self.flush()
 
     def add(self, block: Block) -> None:
-        """Add a block."""
+        """Add a block.
+
+        Args:
+            block: A verified block. It is written when the batch is full or flushed.
+        """
         with self._lock:
             self._blocks.append(block)
             self._size += len(block.data)

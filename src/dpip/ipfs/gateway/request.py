@@ -62,7 +62,11 @@ class ContentPath:
 
     @classmethod
     def parse(cls, path: str) -> ContentPath:
-        """Parse a path and resolve `.` and `..`. Raises InvalidPath."""
+        """Parse a path and resolve `.` and `..`. Raises InvalidPath.
+
+        Args:
+            path: Such as "/ipfs/bafy…/folder/file", already percent-decoded.
+        """
         parts = path.split("/")
         if len(parts) < 3 or parts[0] or parts[1] not in {"ipfs", "ipns"} or not parts[2]:
             raise InvalidPath(f"{path!r} is not /ipfs/<cid> or /ipns/<name>")

@@ -79,7 +79,11 @@ class DelegatedRouter:
     clock: Callable[[], int] = time.time_ns
 
     async def answer(self, request: Request) -> Response:
-        """Answer one request."""
+        """Answer one request.
+
+        Args:
+            request: An HTTP request whose path begins with `/routing/v1/`.
+        """
         response = await self._reply(request)
         response.headers.update(_CORS)
         return response

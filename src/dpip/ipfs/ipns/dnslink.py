@@ -58,6 +58,9 @@ class DnsLinks:
         """Return the CID or key that a domain points to, following links to other domains.
 
         Raises InvalidPath if there is no record, and Unavailable if DNS does not answer.
+
+        Args:
+            domain: A name such as "index.example", without the prefix `_dnslink.`.
         """
         if not self._slots.acquire(blocking=False):
             raise Unavailable(f"cannot look up {domain}: too many DNS lookups are running")

@@ -60,7 +60,11 @@ class PrivateKey:
 
     @classmethod
     def from_seed(cls, seed: bytes) -> PrivateKey:
-        """Return the key for a 32-byte seed. Raises InvalidKey."""
+        """Return the key for a 32-byte seed. Raises InvalidKey.
+
+        Args:
+            seed: The raw secret of an Ed25519 key (RFC 8032).
+        """
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
         try:
@@ -70,7 +74,11 @@ class PrivateKey:
 
     @classmethod
     def from_protobuf(cls, data: bytes) -> PrivateKey:
-        """Parse a libp2p PrivateKey message, as `ipfs key export` writes it."""
+        """Parse a libp2p PrivateKey message, as `ipfs key export` writes it.
+
+        Args:
+            data: The binary message, which must hold an Ed25519 key.
+        """
         found = _key_data(data, 64)
         key = cls.from_seed(found[:32])
         if key.public != found[32:]:
@@ -79,7 +87,11 @@ class PrivateKey:
 
     @classmethod
     def from_pem(cls, data: bytes) -> PrivateKey:
-        """Read a PKCS#8 PEM file. Raises InvalidKey, also if it is encrypted."""
+        """Read a PKCS#8 PEM file. Raises InvalidKey, also if it is encrypted.
+
+        Args:
+            data: The contents of the file, which must hold an Ed25519 key.
+        """
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
         from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
@@ -106,7 +118,11 @@ class PrivateKey:
         return self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
     def sign(self, message: bytes) -> bytes:
-        """Return the 64-byte signature."""
+        """Return the 64-byte signature.
+
+        Args:
+            message: The exact bytes to sign; no prefix is added.
+        """
         return self._key.sign(message)
 
 

@@ -32,7 +32,11 @@ class Keystore:
         self._directory = directory
 
     def get(self, name: str) -> PrivateKey:
-        """Return a key. `self` is created if it does not exist. Raises NotFound, InvalidKey."""
+        """Return a key. `self` is created if it does not exist. Raises NotFound, InvalidKey.
+
+        Args:
+            name: The local name of the key, such as "self".
+        """
         path = self._path(name)
         try:
             return PrivateKey.from_pem(path.read_bytes())
@@ -47,13 +51,22 @@ class Keystore:
         return self.get(SELF)
 
     def generate(self, name: str) -> PrivateKey:
-        """Create a key. Raises InvalidArgument if the name is taken."""
+        """Create a key. Raises InvalidArgument if the name is taken.
+
+        Args:
+            name: The local name of the key, such as "self".
+        """
         key = PrivateKey.generate()
         self.put(name, key)
         return key
 
     def put(self, name: str, key: PrivateKey) -> None:
-        """Store a key. Raises InvalidArgument if the name is taken."""
+        """Store a key. Raises InvalidArgument if the name is taken.
+
+        Args:
+            name: The local name of the key, such as "self".
+            key: The key, which is written unencrypted to a file that only its owner can read.
+        """
         try:
             write_atomically(self._path(name), key.to_pem(), mode=0o600, only_new=True)
         except FileExistsError:
@@ -62,14 +75,22 @@ class Keystore:
             ) from None
 
     def remove(self, name: str) -> None:
-        """Delete a key. Raises NotFound."""
+        """Delete a key. Raises NotFound.
+
+        Args:
+            name: The local name of the key, such as "self".
+        """
         try:
             self._path(name).unlink()
         except FileNotFoundError:
             raise NotFound(f"no key named {name!r}") from None
 
     def find(self, text: str) -> PrivateKey:
-        """Return the key with this name or this IPNS name. Raises NotFound."""
+        """Return the key with this name or this IPNS name. Raises NotFound.
+
+        Args:
+            text: A local name such as "self", or an IPNS name in base36 or base32.
+        """
         if _NAME.fullmatch(text) and self._path(text).exists():
             return self.get(text)
         for _, key in self:

@@ -37,7 +37,11 @@ class DiskRecords:
         self._guests = directory / "guests"
 
     def get(self, name: CID) -> records.Record:
-        """Return the record of a name, even if it has expired, or raise NotFound."""
+        """Return the record of a name, even if it has expired, or raise NotFound.
+
+        Args:
+            name: The IPNS name, as `parse_name` returns it.
+        """
         record = records.best(self._found(name).values())
         if record is None:
             raise NotFound(f"no IPNS record for {name.encode('k')}")
@@ -47,6 +51,12 @@ class DiskRecords:
         """Store a record if it is better than the existing one. Raises InvalidRecord.
 
         Returns the best one. A guest's record also replaces an older one that is not from a guest.
+
+        Args:
+            name: The IPNS name, whose key must have signed the record.
+            raw: The record in its protobuf encoding.
+            now: The current time in nanoseconds since 1970, to check its expiry.
+            guest: Whether an unknown client has sent it, so that newer records may evict it.
         """
         record = records.verify(raw, name, now)
         self._directory.mkdir(parents=True, exist_ok=True)

@@ -26,15 +26,27 @@ class KuboBlockstore(Blockstore):
         self._offline = offline
 
     def get(self, cid: CID) -> bytes:
-        """Return the block's bytes, or raise NotFound, Unavailable or ContentMismatch."""
+        """Return the block's bytes, or raise NotFound, Unavailable or ContentMismatch.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         return verify(cid, self._kubo.block_get(cid, offline=self._offline))
 
     def size(self, cid: CID) -> int:
-        """Return the block's length in bytes."""
+        """Return the block's length in bytes.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         return self._kubo.block_size(cid, offline=self._offline)
 
     def records(self, name: str) -> list[bytes]:
-        """Return the daemon's IPNS record for a name, unverified. It may search the network."""
+        """Return the daemon's IPNS record for a name, unverified. It may search the network.
+
+        Args:
+            name: An IPNS name as a string, such as "k51…".
+        """
         try:
             return [self._kubo.name_get(name)]
         except NotFound:

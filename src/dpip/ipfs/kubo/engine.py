@@ -95,6 +95,9 @@ class KuboEngine:
 
         One failure does not keep the rest from being done, unless the daemon is unavailable. Raises
         IpfsError.
+
+        Args:
+            wanted: Everything that the daemon is to hold for this owner, not only the changes.
         """
         if not self.is_known():
             self.forget()

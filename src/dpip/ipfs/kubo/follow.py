@@ -53,6 +53,9 @@ class NameFollower:
         """Check the names that are due; return the number of new records.
 
         Names without a record are checked less and less often.
+
+        Args:
+            names: All followed IPNS names as strings, such as "k51…".
         """
         try:
             if not self._kubo.uses_pubsub_for_names():

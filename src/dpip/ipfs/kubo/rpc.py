@@ -31,37 +31,68 @@ class Kubo(RpcClient):
     # Blocks and DAGs
 
     def dag_import(self, car: Upload) -> None:
-        """Store the blocks of a CAR file, without pinning them. CIDs do not change."""
+        """Store the blocks of a CAR file, without pinning them. CIDs do not change.
+
+        Args:
+            car: Returns the chunks of the file. It may be called again for another attempt.
+        """
         self.call("dag/import", upload=car, timeout=TRANSFER_TIMEOUT, pin_roots=False, stats=False)
 
     def block_get(self, cid: CID, *, offline: bool = False) -> bytes:
-        """Return a block's data, unverified. With `offline`, the daemon does not ask its peers."""
+        """Return a block's data, unverified. With `offline`, the daemon does not ask its peers.
+
+        Args:
+            cid: The identifier of the block.
+            offline: Whether only the daemon's own store is searched.
+        """
         return self.read("block/get", cid, offline=offline)
 
     def block_size(self, cid: CID, *, offline: bool = False) -> int:
-        """Return a block's size in bytes."""
+        """Return a block's size in bytes.
+
+        Args:
+            cid: The identifier of the block.
+            offline: Whether only the daemon's own store is searched.
+        """
         return int(self.call("block/stat", cid, offline=offline)["Size"])
 
     def block_rm(self, cids: Sequence[CID]) -> None:
-        """Delete one or more blocks. Missing and pinned ones are ignored."""
+        """Delete one or more blocks. Missing and pinned ones are ignored.
+
+        Args:
+            cids: The identifiers of single blocks; their children are not deleted.
+        """
         for line in self.lines("block/rm", *cids, force=True):
             problem = str(line.get("Error") or "")
             if problem and not problem.startswith("pinned"):
                 raise RpcError(problem)
 
     def refs(self, root: CID) -> list[CID]:
-        """Return the CIDs of all blocks below a root that the daemon has completely."""
+        """Return the CIDs of all blocks below a root that the daemon has completely.
+
+        Args:
+            root: The root of the DAG, which is not in the result.
+        """
         lines = self.lines("refs", root, recursive=True, unique=True, offline=True)
         return [CID.parse(line["Ref"]) for line in lines if line.get("Ref")]
 
     # Pins
 
     def pin_add(self, cid: CID, name: str) -> None:
-        """Pin a DAG that the daemon has completely. It does not ask its peers for blocks."""
+        """Pin a DAG that the daemon has completely. It does not ask its peers for blocks.
+
+        Args:
+            cid: The root of the DAG.
+            name: The label under which the daemon lists the pin.
+        """
         self.call("pin/add", cid, timeout=TRANSFER_TIMEOUT, offline=True, name=name)
 
     def pin_rm(self, cid: CID) -> None:
-        """Remove a recursive pin. Raises NotFound if there is none."""
+        """Remove a recursive pin. Raises NotFound if there is none.
+
+        Args:
+            cid: The root that was given to `pin_add`.
+        """
         self.call("pin/rm", cid, recursive=True)
 
     def pins(self) -> dict[CID, str]:
@@ -72,11 +103,23 @@ class Kubo(RpcClient):
     # MFS
 
     def files_cp(self, cid: CID, path: str) -> None:
-        """Copy a CID to a path, replacing a file there. Does not fetch blocks."""
+        """Copy a CID to a path, replacing a file there. Does not fetch blocks.
+
+        Args:
+            cid: The root of a UnixFS file or directory.
+            path: An absolute path in the daemon's mutable file system (MFS). Missing parents are
+                created.
+        """
         self.call("files/cp", f"/ipfs/{cid}", path, parents=True, force=True)
 
     def files_replace(self, cid: CID, path: str) -> None:
-        """Copy a CID to a path where a directory may exist."""
+        """Copy a CID to a path where a directory may exist.
+
+        Args:
+            cid: The root of a UnixFS file or directory.
+            path: An absolute path in the daemon's mutable file system (MFS). Missing parents are
+                created.
+        """
         staged = f"{path}.next"
         self.files_rm(staged)
         self.files_cp(cid, staged)
@@ -84,37 +127,66 @@ class Kubo(RpcClient):
         self.call("files/mv", staged, path)
 
     def files_rm(self, path: str) -> None:
-        """Remove a path recursively, if it exists."""
+        """Remove a path recursively, if it exists.
+
+        Args:
+            path: An absolute path in the daemon's mutable file system (MFS).
+        """
         with contextlib.suppress(NotFound):
             self.call("files/rm", path, recursive=True, force=True)
 
     def files_mkdir(self, path: str) -> None:
-        """Create a directory and its parents."""
+        """Create a directory and its parents.
+
+        Args:
+            path: An absolute path in the daemon's mutable file system (MFS).
+        """
         self.call("files/mkdir", path, parents=True)
 
     def files_ls(self, path: str) -> list[str]:
-        """Return the names in a directory."""
+        """Return the names in a directory.
+
+        Args:
+            path: An absolute path in the daemon's mutable file system (MFS).
+        """
         return [entry["Name"] for entry in self.call("files/ls", path).get("Entries") or ()]
 
     def files_cid(self, path: str) -> CID | None:
-        """Return the CID at a path; None if it does not exist."""
+        """Return the CID at a path; None if it does not exist.
+
+        Args:
+            path: An absolute path in the daemon's mutable file system (MFS).
+        """
         try:
             return CID.parse(self.call("files/stat", path)["Hash"])
         except NotFound:
             return None
 
     def files_flush(self, path: str) -> None:
-        """Write the changes below a path to the datastore."""
+        """Write the changes below a path to the datastore.
+
+        Args:
+            path: An absolute path in the daemon's mutable file system (MFS).
+        """
         self.call("files/flush", path)
 
     # Names
 
     def name_put(self, name: str, record: bytes) -> None:
-        """Publish a signed IPNS record. The daemon does not need the key."""
+        """Publish a signed IPNS record. The daemon does not need the key.
+
+        Args:
+            name: An IPNS name as a string, such as "k51…".
+            record: The record in its protobuf encoding.
+        """
         self.call("name/put", name, upload=lambda: [record], timeout=TRANSFER_TIMEOUT)
 
     def name_get(self, name: str) -> bytes:
-        """Return the best signed record that the daemon finds for a name."""
+        """Return the best signed record that the daemon finds for a name.
+
+        Args:
+            name: An IPNS name as a string, such as "k51…".
+        """
         return self.read("name/get", name)
 
     def uses_pubsub_for_names(self) -> bool:

@@ -161,6 +161,11 @@ class Search:
         """Return whether an encoder reproduces the start of `stream`.
 
         Fast and nearly always right.
+
+        Args:
+            content: The uncompressed data.
+            stream: The deflate stream that the archive has for it.
+            kind: The kind of archive, which decides which encoders are tried.
         """
         return any(
             _begins(encoder, content, stream)

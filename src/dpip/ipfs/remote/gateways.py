@@ -87,7 +87,12 @@ class DirectHttp:
         self._connections = ConnectionPool(url, timeout=timeout, dial=dial)
 
     def send(self, request: HttpRequest, limit: int) -> Answer:
-        """Return the response."""
+        """Return the response.
+
+        Args:
+            request: The method, target, headers and body to send to this peer.
+            limit: The most bytes of the response's body to read.
+        """
         try:
             with self._connections.exchange(request) as response:
                 body = response.read(limit)
@@ -110,7 +115,11 @@ class Remote(Blockstore, Protocol):
     """A gateway, or anything else that has verified blocks and IPNS records. Raises IpfsError."""
 
     def records(self, name: str) -> list[bytes]:
-        """Return IPNS records for a name, unverified."""
+        """Return IPNS records for a name, unverified.
+
+        Args:
+            name: An IPNS name as a string, such as "k51…".
+        """
         ...
 
     def close(self) -> None:
@@ -136,14 +145,22 @@ class GatewayClient(Blockstore):
         self._http.close()
 
     def get(self, cid: CID) -> bytes:
-        """Return the verified data of a block."""
+        """Return the verified data of a block.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         try:
             return verify(cid, self._ask("GET", f"/ipfs/{cid}?format=raw", "ipld.raw").body)
         except ContentMismatch as error:
             raise ContentMismatch(f"{self.url}: {error}") from None
 
     def size(self, cid: CID) -> int:
-        """Return a block's length by a HEAD request."""
+        """Return a block's length by a HEAD request.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         answer = self._ask("HEAD", f"/ipfs/{cid}?format=raw", "ipld.raw")
         length = answer.headers.get("content-length", "")
         # A gateway need not state the length, and it has the block all the same. `int` would raise
@@ -151,7 +168,11 @@ class GatewayClient(Blockstore):
         return int(length) if length.isdecimal() and len(length) < 20 else 0
 
     def records(self, name: str) -> list[bytes]:
-        """Return the IPNS record for a name, unverified. Nodes of dpip also send an expired one."""
+        """Return the IPNS record for a name, unverified. Nodes of dpip also send an expired one.
+
+        Args:
+            name: An IPNS name as a string, such as "k51…".
+        """
         target = f"/ipns/{quote(name)}?format=ipns-record&expired=true"
         return [self._ask("GET", target, "ipfs.ipns-record", MAX_RECORD).body]
 
@@ -192,16 +213,28 @@ class GatewayBlockstore(Blockstore):
             remote.close()
 
     def get(self, cid: CID) -> bytes:
-        """Return the block from the first gateway that sends the right data."""
+        """Return the block from the first gateway that sends the right data.
+
+        Args:
+            cid: The identifier of the block. An identity CID needs no request.
+        """
         data = inline(cid)  # an identity CID contains its data, so nobody has to be asked
         return data if data is not None else self._first(lambda remote: remote.get(cid))
 
     def size(self, cid: CID) -> int:
-        """Return the block's length from the first gateway that has it."""
+        """Return the block's length from the first gateway that has it.
+
+        Args:
+            cid: The identifier of the block, of any version and codec.
+        """
         return self._first(lambda remote: remote.size(cid))
 
     def records(self, name: str) -> list[bytes]:
-        """Return the IPNS records of all gateways that have one for a name, unverified."""
+        """Return the IPNS records of all gateways that have one for a name, unverified.
+
+        Args:
+            name: An IPNS name as a string, such as "k51…".
+        """
         found = []
         # All are asked, because the first to answer may have an old record. The list starts all
         # requests before the loop waits for one.

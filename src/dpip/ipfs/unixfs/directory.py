@@ -78,7 +78,13 @@ class Directory:
             raise InvalidBlock(f"{cid} is not a directory")
 
     def set(self, name: str, cid: CID, tsize: int) -> None:
-        """Add or replace an entry. `tsize` is the total size of its blocks."""
+        """Add or replace an entry. `tsize` is the total size of its blocks.
+
+        Args:
+            name: One segment of a path; InvalidPath is raised for "", ".", ".." or a slash.
+            cid: The root of the file or directory.
+            tsize: The size of all its blocks, in bytes.
+        """
         if not name or "/" in name or name in {".", ".."}:
             raise InvalidPath(f"invalid file name {name!r}")
         link = Link(cid, name, tsize)
@@ -88,7 +94,11 @@ class Directory:
             self._has_shrunk |= len(encode_link(link)) < len(encode_link(replaced))
 
     def remove(self, name: str) -> None:
-        """Remove an entry, if it exists."""
+        """Remove an entry, if it exists.
+
+        Args:
+            name: One segment of a path, as it was given to `set`.
+        """
         if self._shard is None:
             self._plain.pop(name, None)
         else:

@@ -115,7 +115,11 @@ class FileHasher:
         self._size = 0
 
     def update(self, data: bytes) -> None:
-        """Add data. It must not be changed afterwards."""
+        """Add data. It must not be changed afterwards.
+
+        Args:
+            data: The next bytes of the file, in a piece of any size.
+        """
         for chunk in self._splitter.push(data):
             if len(self._pending) >= PENDING:
                 self._take(*self._pending.popleft())
