@@ -31,7 +31,7 @@ __all__ = ["BadLockFile", "LockedFile", "LockedPackage", "LockedRepository", "lo
 
 MAX_KEY_PARTS = 32
 """The parser's time and memory grow with the square of the parts of a key such as `a.b.c`."""
-_KEY_PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""
+_KEY_PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*"|'[^'\n]*+')[ \t]*+"""
 _LONG_KEY = re.compile(rf"\.(?:{_KEY_PART}\.){{{MAX_KEY_PARTS - 1}}}")
 _SHA256 = re.compile("sha256:([0-9a-fA-F]{64})")
 REMOTE = re.compile(r"[\w+.-]+://|[^/]+@")
