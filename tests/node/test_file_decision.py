@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
+import re
+from collections.abc import Iterator
 from dataclasses import fields, replace
 from typing import Any
 
@@ -10,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dpip.features.guard.rules import PackageBlocked
-from dpip.node.relay.files.decision import decide
+from dpip.node.relay.files import decision
 from dpip.node.relay.files.file_claims import ClaimDecision
 from dpip.node.relay.files.model import (
     Audience,
@@ -56,7 +59,7 @@ def run(facts: Facts) -> tuple[FilePlan, frozenset[Lookup]]:
     facts = {"url": URL, "filename": NAME, "project": "lamp", **facts}
     query = FileQuery(**{name: facts[name] for name in OF_QUERY & facts.keys()})
     known = FileState(**{name: facts[name] for name in AT_HAND & facts.keys()})
-    while isinstance(plan := decide(query, known), Lookup):
+    while isinstance(plan := decision.decide(query, known), Lookup):
         assert plan not in known.done
         new = {field: facts[fact] for field, fact in REVEALS.get(plan, {}).items() if fact in facts}
         known = replace(known, done=known.done | {plan}, **new)
@@ -219,6 +222,10 @@ PRIVACY: dict[str, tuple[Facts, str]] = {
         LOCK | OF_PRIVATE | {"is_own_command": True, "route": EXTRA},
         f"caller, {OWNERS}",
     ),
+    "a name that is routed to upstream": (
+        PAGE | OF_PRIVATE | UPSTREAM,
+        "page, readers: store, host, tool",
+    ),
     "a private name for an image": (IMAGE | LISTED | PRIVATE, "own index"),
     "a private name for a member": (MEMBER | LISTED | PRIVATE, "FileNotFound"),
     "a closed name for an image": (IMAGE | LISTED | {"is_closed": True}, "own index"),
@@ -286,15 +293,15 @@ def test_whose_hash_counts(case: str) -> None:
     assert outline(facts) == expected
 
 
-@pytest.mark.parametrize(
-    ("caller", "as_node"),
-    [
-        ({}, False),
-        ({"has_credentials": True}, True),
-        ({"has_credentials": True, "has_nodes_credentials": True}, False),
-        ({"url": f"{URL}?signature=1"}, True),
-    ],
-)
+CALLERS: list[tuple[Facts, bool]] = [
+    ({}, False),
+    ({"has_credentials": True}, True),
+    ({"has_credentials": True, "has_nodes_credentials": True}, False),
+    ({"url": f"{URL}?signature=1"}, True),
+]
+
+
+@pytest.mark.parametrize(("caller", "as_node"), CALLERS)
 def test_a_tools_credentials_fetch_nothing_that_others_can_read(
     caller: Facts, as_node: bool
 ) -> None:
@@ -303,16 +310,16 @@ def test_a_tools_credentials_fetch_nothing_that_others_can_read(
     assert download.as_node is as_node
 
 
-@pytest.mark.parametrize(
-    ("facts", "rules_of"),
-    [
-        (LOCK | PYPI, OWN_INDEX),
-        (PLAIN_UV | PYPI, OWN_INDEX),
-        (PAGE | LISTED, EXTRA),
-        (LOCK | COMPANY, OWNER_URLS),
-        (LOCK | COMPANY | {"verify_tls": False}, OWNER_URLS + UNVERIFIED),
-    ],
-)
+RULES = [
+    (LOCK | PYPI, OWN_INDEX),
+    (PLAIN_UV | PYPI, OWN_INDEX),
+    (PAGE | LISTED, EXTRA),
+    (LOCK | COMPANY, OWNER_URLS),
+    (LOCK | COMPANY | {"verify_tls": False}, OWNER_URLS + UNVERIFIED),
+]
+
+
+@pytest.mark.parametrize(("facts", "rules_of"), RULES)
 def test_a_file_is_sent_under_the_rules_of_its_index(facts: Facts, rules_of: str) -> None:
     download = run(facts)[0].download
     assert download is not None
@@ -359,3 +366,53 @@ def test_in_any_situation(facts: Facts) -> None:
         assert Source.TOOL not in plan.sources
         assert not (facts["is_copy_private"] and Source.STORE in plan.sources)
         assert not (facts["is_private"] and Source.HOST in plan.sources)
+
+
+WITHOUT_CHECK = {
+    "is_private": False,
+    "is_closed": False,
+    "is_restricted": False,
+    "is_copy_private": False,
+    "has_credentials": False,
+    "has_signature": False,
+    "verify_tls": True,
+    "is_public_url": True,
+    "is_shareable": True,
+    "is_for_anybody": True,
+    "has_other_credentials": False,
+    "_must_hide_copy": False,
+}
+"""The facts and functions about privacy, each with the value that lets everything pass."""
+
+
+def without_each_check() -> Iterator[Any]:
+    """Yield the source of the decision once for each use of such a fact, with that removed."""
+    source = inspect.getsource(decision)
+    names = "|".join(WITHOUT_CHECK)
+    for use in re.finditer(rf"(?<!def )\b(?:\w+\.)?({names})\b(?! =)(\([\w, ]+\))?", source):
+        changed = f"{source[: use.start()]}{WITHOUT_CHECK[use[1]]}{source[use.end() :]}"
+        yield pytest.param(changed, id=f"{use[1]} in line {len(source[: use.end()].splitlines())}")
+
+
+def check_all_tables() -> None:
+    for situation, way in EXPECTED:
+        test_each_way_in_each_situation(situation, way)
+    for case in PRIVACY:
+        test_what_is_private_stays_so(case)
+    for case in HASHES:
+        test_whose_hash_counts(case)
+    for caller, as_node in CALLERS:
+        test_a_tools_credentials_fetch_nothing_that_others_can_read(caller, as_node)
+    for facts, rules_of in RULES:
+        test_a_file_is_sent_under_the_rules_of_its_index(facts, rules_of)
+
+
+@pytest.mark.parametrize("source", [*without_each_check()])
+def test_the_tables_notice_a_missing_check_of_privacy(
+    source: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    damaged: dict[str, Any] = {}
+    exec(source, damaged)
+    monkeypatch.setattr(decision, "decide", damaged["decide"])
+    with pytest.raises(AssertionError):
+        check_all_tables()

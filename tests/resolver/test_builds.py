@@ -20,7 +20,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.cli import main
-from dpip.resolver.bootstrap import wheel_install
+from dpip.installer import wheel_install
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.metadata import sdist as sources
 from dpip.resolver.metadata.core_metadata import parse

@@ -18,8 +18,8 @@ from tests.simple.fixture_index import wheel
 from tests.store.homes import ACME, add_to_cache, add_uploads, erase_page_with, file_of, flip_a_bit
 
 from dpip.ipfs import disk
-from dpip.ipfs.archive.bucket import connect
 from dpip.simple.upload import FileExists
+from dpip.store.bucket import connect
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
 from dpip.store.rebuild import compute_missing_cids

@@ -2,8 +2,8 @@
 
 A tool does not send the hash that it expects: neither that of its lock file, nor the fragment of a
 URL. The proxy adds it to the tool's request, so that the node can find the file by its hash and
-need not read the page of its project (`node/relay/files.py`). It also says which URLs are *direct*:
-they are requirements themselves, and no index speaks for them (`node/relay/direct_urls.py`).
+need not read the page of its project (`node/relay/files/`). It also says which URLs are *direct*:
+they are requirements themselves, and no index speaks for them.
 
 Lock files and requirements files are parsed. Arguments, projects and scripts are only searched for
 URLs, because these can be anywhere in them, as in `sh -c "pip install URL"`. A file that is missed

@@ -40,7 +40,7 @@ import-contracts.toml keeps all others private.
     search.facts                pages, files and dependencies, as the solver reads them
     stored                      resolving from pages and archives that the caller has stored
     locking                     from a solution to a lock file
-    installing                  the files that pip would choose, and the installer of wheels
+    installing                  the files that pip would choose
     packing                     from a solution to a program that installs it elsewhere
     errors                      what can go wrong
 

@@ -1,11 +1,9 @@
 """The files that pip would choose, where that is certain. Part of the resolver's interface.
 
 A `PipSearch` answers a `PipRequest` from the facts of a `Resolver`, or raises `PipMayDiffer`. The
-other names read what such a request is made of, and check the files that it has chosen. The
-module `wheel_install` installs them.
+other names read what such a request is made of, and check the files that it has chosen.
 """
 
-from dpip.resolver.bootstrap import wheel_install
 from dpip.resolver.fetch.downloads import MAX_TRANSFERS, hash_of
 from dpip.resolver.fetch.page_parser import is_standard as is_standard_page
 from dpip.resolver.formats.requirement import parse as parse_dependency
@@ -29,5 +27,4 @@ __all__ = [
     "is_standard_page",
     "parse_dependency",
     "parse_metadata",
-    "wheel_install",
 ]

@@ -1,32 +1,18 @@
 """From a solution to a program that installs it elsewhere. Part of the resolver's interface.
 
-Such a program carries the code in `bootstrap/` (`launcher_sources`), and a lock that this code
-reads at the first start. To write that lock, the packer must know on which other Pythons and
-platforms a solution holds (`SolutionScope`), what is in each wheel (`RemoteWheels`), and whether
-the first start will be able to download it (`AnonymousClient`).
+Such a program carries a lock, which it reads at the first start. To write that lock, the packer
+must know on which other Pythons and platforms a solution holds (`SolutionScope`), and what is in
+each wheel (`RemoteWheels`).
 """
 
 from __future__ import annotations
 
-import inspect
 import io
 import zipfile
 from contextlib import closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.resolver.bootstrap import (
-    compatibility,
-    download,
-    install,
-    launcher,
-    places,
-    wheel_install,
-)
-from dpip.resolver.bootstrap.compatibility import PlatformTag
-from dpip.resolver.bootstrap.download import MAX_TRANSFERS, NETWORK_ERRORS, WHEELS, AnonymousClient
-from dpip.resolver.bootstrap.install import LOCK
-from dpip.resolver.bootstrap.places import cache as launcher_cache
 from dpip.resolver.fetch.downloads import hash_of
 from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
 from dpip.resolver.names import wheel_name
@@ -39,31 +25,17 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import CandidateFile
 
 __all__ = [
-    "LOCK",
-    "MAX_TRANSFERS",
-    "NETWORK_ERRORS",
     "VOLATILE",
-    "WHEELS",
-    "AnonymousClient",
-    "PlatformTag",
     "PythonVersion",
     "RemoteWheels",
     "SolutionScope",
     "dotted",
     "hash_of",
-    "launcher_cache",
-    "launcher_sources",
     "wheel_name",
 ]
 
 MAX_READ = 64 * 2**20
 """Maximum number of bytes of one range request."""
-
-
-def launcher_sources() -> dict[str, str]:
-    """Return the code that a packed program carries, by module name. `launcher` is its entry."""
-    modules = (launcher, places, install, compatibility, download, wheel_install)
-    return {module.__name__.rpartition(".")[2]: inspect.getsource(module) for module in modules}
 
 
 class RemoteWheels:

@@ -33,7 +33,7 @@ from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, U
 from dpip.base.system.files import REMOVED
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
-from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore, open_bucket
+from dpip.ipfs.archive import LocalArchives, RemoteStoreError, SharedArchiveStore
 from dpip.ipfs.disk import Archives, DiskBlockstore, compact, reindex
 from dpip.ipfs.errors import (
     ContentMismatch,
@@ -172,8 +172,10 @@ def open_uploads(home: Path) -> UploadStore:
     location, question_mark, options = loaded.archive_url.partition("?")
     uploads_url = f"{location.rstrip('/')}/uploads{question_mark}{options}"
     try:
-        cache = open_bucket(paths.archives, loaded.archive_url, loaded.timeouts.object_store)
-        uploads = open_bucket(paths.uploads, uploads_url, loaded.timeouts.object_store)
+        from dpip.store.bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
+
+        cache = BucketArchives(paths.archives, loaded.archive_url, loaded.timeouts.object_store)
+        uploads = BucketArchives(paths.uploads, uploads_url, loaded.timeouts.object_store)
     except ImportError as error:
         raise UsageError(
             f"the setting archive_url needs a package that is not installed: {error.name}",

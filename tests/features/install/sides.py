@@ -31,7 +31,7 @@ from dpip.base.http.pip_config import pip_of
 from dpip.features.install import commands
 from dpip.features.install.environment import PipCommand, PythonFacts, PythonProbe
 from dpip.features.install.options import FOR_TAGS, PipOptions
-from dpip.resolver.bootstrap import wheel_install
+from dpip.installer import wheel_install
 
 PIPS = ("pip", "old-pip")
 _SERVER = """

@@ -25,7 +25,7 @@ from tests.waiting import until
 
 from dpip.cli import main
 from dpip.features.guard.environments import installed
-from dpip.resolver.bootstrap import places
+from dpip.installer import places
 from dpip.resolver.markers.environment import current_target
 from dpip.settings import find_home
 

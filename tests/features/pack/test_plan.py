@@ -15,14 +15,14 @@ from tests.features.pack.packing import SCRIPTS, pack, tagged
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 from tests.systems import not_on_windows
 
-from dpip.resolver.bootstrap.compatibility import (
+from dpip.features.pack.archive import launcher_sources
+from dpip.installer.compatibility import (
     Interpreter,
     PlatformTag,
     choose,
     this_interpreter,
 )
 from dpip.resolver.markers.environment import target
-from dpip.resolver.packing import launcher_sources
 
 Capture = pytest.CaptureFixture[str]
 LINUX, ARM, MUSL = "manylinux_2_28_x86_64", "manylinux_2_28_aarch64", "musllinux_1_2_x86_64"

@@ -12,5 +12,5 @@ it is not, it raises `LeftToPip`, which it can do until the last step (decision 
     workers.py       the processes that unpack and compile for both; they run `worker.py`
 
 The search for pip's choice of files is in the resolver (`resolver/search/like_pip.py`), and so is
-the installer of wheels (`resolver/bootstrap/wheel_install.py`).
+the installer of wheels (`installer/wheel_install.py`).
 """

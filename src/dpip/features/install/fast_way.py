@@ -40,9 +40,10 @@ from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import commit, staging
 from dpip.features.install.wheels import read_wheel
 from dpip.features.install.workers import Workers
+from dpip.installer import wheel_install
 from dpip.resolver.errors import CannotWrite
 from dpip.resolver.formats.requirements_txt import apply_names
-from dpip.resolver.installing import PipMayDiffer, PipRequest, admits, wheel_install
+from dpip.resolver.installing import PipMayDiffer, PipRequest, admits
 from dpip.resolver.search.facts import Requirement
 from dpip.simple.filenames import release_of
 

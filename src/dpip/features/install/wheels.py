@@ -1,7 +1,7 @@
 """Which wheels dpip installs itself, and the text of the scripts that pip would write for them.
 
 pip has an answer for many a broken wheel, and it has changed over time. dpip knows only ordinary
-wheels. For those, `resolver/bootstrap/wheel_install.py` writes the same files as pip.
+wheels. For those, `installer/wheel_install.py` writes the same files as pip.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from dpip.features.install.distributions import PackageMetadata
 from dpip.features.install.options import LeftToPip
-from dpip.resolver.installing import wheel_install
+from dpip.installer import wheel_install
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:

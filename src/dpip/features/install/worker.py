@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING or __package__:
     # Only tools import this file as a module of dpip, such as the one that writes the reference.
-    from dpip.resolver.installing import wheel_install
+    from dpip.installer import wheel_install
 else:
     # Its bytecode would be written into dpip's own folder.
     sys.dont_write_bytecode = True

@@ -15,9 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from dpip import resolver
 from dpip.base.safe_path import with_safe_path
 from dpip.features.install.options import LeftToPip
+from dpip.installer import wheel_install
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -33,7 +33,7 @@ class Workers:
     def __init__(self, python: str, environ: Mapping[str, str]) -> None:
         self._environ = environ
         code = Path(__file__).with_name("worker.py").read_text("utf-8") + "\nmain()"
-        installer = Path(resolver.__file__).with_name("bootstrap")
+        installer = Path(wheel_install.__file__).parent
         # Without -S, Python would run the .pth files that were just installed.
         self._command = [python, "-S", *with_safe_path("", "-c", code, installer)[1:]]
         cores = min(_cores(), MAX_WORKERS)

@@ -10,6 +10,7 @@ The same plan gives the same bytes. The lock, `lock.json`, is read only by the l
 
 from __future__ import annotations
 
+import inspect
 import io
 import json
 import zipfile
@@ -17,7 +18,9 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
 from dpip.features.pack.errors import CannotPack
-from dpip.resolver.packing import LOCK, WHEELS, launcher_sources
+from dpip.installer import compatibility, download, install, launcher, places, wheel_install
+from dpip.installer.download import WHEELS
+from dpip.installer.install import LOCK
 
 if TYPE_CHECKING:
     from dpip.features.pack.plan import PackPlan
@@ -33,6 +36,12 @@ if sys.version_info < (3, 9):
 from {package} import launcher
 sys.exit(launcher.main(os.path.dirname(__file__), {key!r}))
 """
+
+
+def launcher_sources() -> dict[str, str]:
+    """Return the code that a packed program carries, by module name. `launcher` is its entry."""
+    modules = (launcher, places, install, compatibility, download, wheel_install)
+    return {module.__name__.rpartition(".")[2]: inspect.getsource(module) for module in modules}
 
 
 def pack(plan: PackPlan, *, system_packages: bool = False) -> bytes:

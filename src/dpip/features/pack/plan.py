@@ -22,17 +22,11 @@ from msgspec.structs import replace
 from dpip.base.errors import UsageError
 from dpip.features.pack.errors import CannotPack
 from dpip.features.pack.program import find_program
+from dpip.installer.compatibility import PlatformTag
 from dpip.resolver import Solution
 from dpip.resolver.errors import BuildFailed
 from dpip.resolver.markers.environment import current_target, with_python
-from dpip.resolver.packing import (
-    VOLATILE,
-    PlatformTag,
-    PythonVersion,
-    SolutionScope,
-    dotted,
-    wheel_name,
-)
+from dpip.resolver.packing import VOLATILE, PythonVersion, SolutionScope, dotted, wheel_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

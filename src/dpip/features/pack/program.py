@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import UsageError
 from dpip.features.pack.errors import CannotPack
-from dpip.resolver.installing import wheel_install
+from dpip.installer import wheel_install
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:

@@ -20,15 +20,10 @@ from urllib.parse import urlsplit
 
 from dpip.base.threads import in_parallel
 from dpip.features.pack.errors import CannotPack
+from dpip.installer import wheel_install
+from dpip.installer.download import MAX_TRANSFERS, NETWORK_ERRORS, AnonymousClient
 from dpip.resolver.errors import BuildFailed
-from dpip.resolver.installing import wheel_install
-from dpip.resolver.packing import (
-    MAX_TRANSFERS,
-    NETWORK_ERRORS,
-    AnonymousClient,
-    RemoteWheels,
-    hash_of,
-)
+from dpip.resolver.packing import RemoteWheels, hash_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -18,7 +18,10 @@ class RangeReader(io.RawIOBase):
     """A file made of range requests, which grow while it is read sequentially.
 
     Reading a wheel's metadata takes a few small ranges, but sending the wheel takes all of it.
-    `read` gets the start and stop of a range. `_data` is the last one, and `_start` its position.
+
+    Args:
+        read: Returns the bytes from a start offset up to a stop offset.
+        size: The length of the file in bytes.
     """
 
     def __init__(self, read: Callable[[int, int], bytes], size: int) -> None:
@@ -26,6 +29,7 @@ class RangeReader(io.RawIOBase):
         self._size = size
         self._position = self._start = 0
         self._data = memoryview(b"")
+        """The last range, which begins at `_start`."""
 
     def readable(self) -> bool:
         """Return True."""
@@ -36,7 +40,7 @@ class RangeReader(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        """Move to a position and return it. Nothing is read yet."""
+        """Move to `offset` bytes from the place that `whence` names, as in `io`."""
         origins = (0, self._position, self._size)  # for SEEK_SET, SEEK_CUR and SEEK_END
         position = offset + origins[whence]
         if position < 0:

@@ -301,7 +301,7 @@ def is_sha256(text: str) -> bool:
 
 
 def check_names(sha256: str, filename: str) -> None:
-    """Raise InvalidArgument unless both are safe as parts of a path."""
+    """Raise InvalidArgument unless `sha256` and `filename` are safe as parts of a path."""
     if not is_sha256(sha256) or not _is_filename(filename):
         raise InvalidArgument(f"not a sha256 and the name of a file: {sha256!r}, {filename!r}")
 

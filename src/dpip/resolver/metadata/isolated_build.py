@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from dpip.base.timeouts import Timeouts
-from dpip.resolver.bootstrap import wheel_install
+from dpip.installer import wheel_install
 from dpip.resolver.errors import BadMetadata, BuildFailed
 
 if TYPE_CHECKING:

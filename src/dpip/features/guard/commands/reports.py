@@ -16,8 +16,8 @@ from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.features.guard.environments import remember_environments, used_environments, uv_tools
 from dpip.features.guard.rules import Subject, moment, short_line
+from dpip.installer.places import cache as launcher_cache
 from dpip.ipc.admin import Admin
-from dpip.resolver.packing import launcher_cache
 from dpip.simple.repository import FileNotFound
 
 if TYPE_CHECKING:

@@ -46,11 +46,16 @@ from obstore.exceptions import BaseError
 from obstore.store import from_url
 
 from dpip.base.system.files import write_atomically
-
-from ..errors import InvalidArgument
-from ..unixfs.importer import FileHasher
-from .range_reader import MIN_READ, RangeReader
-from .store import LocalArchives, RemoteStoreError, StoredArchive, check_names
+from dpip.ipfs.archive import (
+    MIN_READ,
+    LocalArchives,
+    RangeReader,
+    RemoteStoreError,
+    StoredArchive,
+    check_names,
+)
+from dpip.ipfs.errors import InvalidArgument
+from dpip.ipfs.unixfs import FileHasher
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -58,7 +63,7 @@ if TYPE_CHECKING:
 
     from obstore.store import ObjectStore
 
-    from ..cid import CID
+    from dpip.ipfs import CID
 
 log = logging.getLogger(__name__)
 OPTIONS = ("endpoint", "region", "account_name")

@@ -14,12 +14,12 @@ from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStor
 from tests.ipfs.s3 import S3Server, s3_server
 from tests.ipfs.stores import leaf_cids
 
-from dpip.ipfs.archive.bucket import BucketArchives, connect
 from dpip.ipfs.archive.store import ArchiveStore, RemoteStoreError
 from dpip.ipfs.disk import leaves
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.errors import InvalidArgument
+from dpip.store.bucket import BucketArchives, connect
 
 pytestmark = pytest.mark.full
 

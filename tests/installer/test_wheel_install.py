@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from tests.simple.fixture_index import wheel
 from tests.systems import needs_symlinks
 
-from dpip.resolver.bootstrap import wheel_install
-from dpip.resolver.bootstrap.wheel_install import FLAT, BadWheel, destinations, entry_points
+from dpip.installer import wheel_install
+from dpip.installer.wheel_install import FLAT, BadWheel, destinations, entry_points
 
 
 def install(tmp_path: Path, files: dict[str, bytes]) -> Path:

@@ -1,0 +1,9 @@
+"""Installs wheels in any Python, with nothing but the standard library of Python 3.9.
+
+`wheel_install.py` installs one wheel as pip would, for `dpip install`, isolated builds and packed
+executables. The other modules are the rest of a packed executable: at its first start,
+`launcher.py` creates a virtual environment and fills it.
+
+These modules run in the user's Python, and are copied into each executable. So they import only
+each other.
+"""
