@@ -3,7 +3,6 @@
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from hashlib import sha256
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 
@@ -327,12 +326,6 @@ def saved(home: Path) -> Settings:
 def comparable(settings: Settings) -> dict[str, str]:
     """Return all settings as text that is equal for equal values."""
     return {name: str(getattr(settings, name)).rstrip("/") for name in names()}
-
-
-def digests(settings: Settings) -> dict[str, str]:
-    """Return a digest of each `comparable` setting, so that no password is written down."""
-    texts = comparable(settings)
-    return {name: sha256(os.fsencode(text)).hexdigest() for name, text in texts.items()}
 
 
 def as_text(name: str, value: Any) -> str:

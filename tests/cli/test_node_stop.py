@@ -107,11 +107,10 @@ def test_a_node_that_does_not_stop_is_killed(home: Path) -> None:
     hanging = """
 import contextlib, pathlib, signal, sys
 from dpip.ipc.process import home_lock, node_record
-from dpip.settings import Settings
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
 home, held = pathlib.Path(sys.argv[1]), contextlib.ExitStack()
 held.enter_context(home_lock(home))
-held.enter_context(node_record(Settings(home=home), "http://127.0.0.1:9", []))
+held.enter_context(node_record(home, "http://127.0.0.1:9"))
 """
     with process(hanging, str(home)) as node:
         stopped = dpip("node", "stop", "--json", **expiring(node_stop=0))

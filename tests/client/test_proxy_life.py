@@ -25,9 +25,7 @@ from tests.waiting import until
 from dpip import __version__, settings
 from dpip.base.errors import NotRunning
 from dpip.client import control
-from dpip.client.node_link import NodeLink
 from dpip.home import Home
-from dpip.ipc.admin import Admin
 from dpip.ipc.process import RunningNode, is_locked, read_record
 
 pytestmark = pytest.mark.process
@@ -128,18 +126,11 @@ def test_the_node_of_another_command_does_not_replace_a_killed_one(index: Fixtur
             assert "DPIP_COOLDOWN would change it for everybody" in tool.finish()
 
 
-@pytest.mark.parametrize(
-    "record", [{}, {"settings": None}, {"settings": [1]}], ids=["current", "older", "damaged"]
-)
-def test_a_node_with_options_is_not_replaced_by_one_without(
-    index: FixtureIndex, record: dict[str, object]
-) -> None:
-    with node_process(home(), "--offline") as offline:
-        change_record(**record)
-        with running() as tool:
-            offline.kill()
-            assert "502" in tool.say(f"{index.url}lamp/")
-            assert "a new one would lack its offline; start it as before" in tool.finish()
+def test_a_node_with_options_is_not_replaced_by_one_without(index: FixtureIndex) -> None:
+    with node_process(home(), "--offline") as offline, running() as tool:
+        offline.kill()
+        assert "502" in tool.say(f"{index.url}lamp/")
+        assert "a new one would lack its offline; start it as before" in tool.finish()
     assert index.requests == []
 
 
@@ -294,20 +285,15 @@ def test_a_variable_is_compared_with_what_a_shared_node_has_now(
             control.ensure_running(settings.load())
 
 
-def test_a_shared_node_that_has_started_with_the_same_settings_is_not_asked(
-    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    url = index.url.replace("://", "://ada:hunter2@")
-    with node(home(), "--index-url", url):
-        monkeypatch.setenv("DPIP_INDEX_URL", url)
-        monkeypatch.delattr(Admin, "get")
-        loaded = settings.load()
-        NodeLink(loaded, control.ensure_running(loaded), lambda _error: False)
-        assert "hunter2" not in Home(home()).node_record.read_text()
-        # It may have taken over a setting that the file had in between.
-        Home(home()).config.write_text("# edited")
-        with pytest.raises(AttributeError, match="get"):
-            NodeLink(loaded, control.ensure_running(loaded), lambda _error: False)
+def test_a_node_whose_record_has_digests_of_settings_is_restarted(index: FixtureIndex) -> None:
+    """Earlier builds of dpip wrote three more fields into `node.json`."""
+    earlier = {"settings": {"offline": "0" * 64}, "live_settings": ["lan"], "config_state": ""}
+    loaded = settings.load()
+    control.start(loaded, ["--offline"])
+    old = change_record(code_state="earlier", code_digest="earlier", **earlier)
+    assert control.ensure_running(loaded).pid != old.pid
+    assert control.admin(home()).get("settings")["offline"] == "True"
+    assert earlier.keys().isdisjoint(json.loads(Home(home()).node_record.read_text()))
 
 
 def test_the_address_of_one_command_is_not_kept_for_the_next(

@@ -257,11 +257,8 @@ def _require_same(settings: Settings, node: RunningNode | None) -> None:
     given = from_environment(os.environ).keys() - _HARMLESS
     if not given:
         return  # the usual case, which needs no request to the node
-    # Unless a setting can change while the node runs, its record tells the same as a request.
-    may_have_changed = given.intersection(node.live_settings or ()) if node else ()
-    if node and not may_have_changed and node.has_started_with(settings, given):
-        return
-    ours, home = comparable(settings), settings.home
+    ours = comparable(settings)
+    home = settings.home
     theirs = Admin(home, node).get("settings") if node else comparable(saved(home))
     if differing := sorted(name for name in given if theirs.get(name) != ours[name]):
         variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name in differing)

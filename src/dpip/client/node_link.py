@@ -6,10 +6,8 @@ import contextlib
 import threading
 from typing import TYPE_CHECKING
 
-from dpip.base.cache_directory import state
 from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
-from dpip.home import Home
 from dpip.ipc.admin import Admin, connect
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import read_record
@@ -40,12 +38,10 @@ class NodeLink:
         self.on_restart: Callable[[], None] = lambda: None
         """Tells a new node what the former one was told."""
         self._own_settings: list[str] = []
-        """Those by which a node that the user has started selects other packages."""
-        # Most have started with the settings of this command and kept them, and need not be asked.
-        has_kept = node.config_state == state(str(Home(settings.home).config))
-        is_known = has_kept and node.has_started_with(settings, SELECT_PACKAGES)
-        if node.variables is None and not is_known:
-            ours, theirs = comparable(settings), Admin(settings.home, node).get("settings")
+        """The settings, such as `offline`, that a shared node has and a restart would lose."""
+        if node.variables is None:
+            ours = comparable(settings)
+            theirs = Admin(settings.home, node).get("settings")
             self._own_settings = [key for key in SELECT_PACKAGES if theirs.get(key) != ours[key]]
         self._is_given_up = False
         self._restarting = threading.Lock()

@@ -10,19 +10,17 @@ import json
 import os
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from dpip import __version__
-from dpip.base.cache_directory import state
 from dpip.base.errors import AlreadyRunning, HomeNotWritable
 from dpip.base.system.files import open_shared, remove, replace
 from dpip.base.system.locks import is_held, try_lock
 from dpip.base.system.processes import is_suspended, resume, start_time
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.code import code_digest, code_state
-from dpip.settings import Settings, digests
 
 STARTED_WITH = "DPIP_STARTED_WITH"
 """Variable that hands `RunningNode.variables` to a new node, as JSON."""
@@ -31,11 +29,7 @@ STARTED_WITH = "DPIP_STARTED_WITH"
 class RunningNode(NamedTuple):
     """A node's process. `started` tells it from other processes that had the same ID.
 
-    `variables` is None unless a command has started the node for itself, see `control.py`.
-    `settings` has digests of those with which it has started, so that a command can compare them
-    without a request. The `live_settings` among them may have changed since, but only after a
-    change of the configuration file, whose fingerprint at the start is `config_state`. A node of an
-    earlier version has none of the three.
+    `variables` is None unless a command has started the node for itself, see `client/control.py`.
     """
 
     pid: int
@@ -45,20 +39,12 @@ class RunningNode(NamedTuple):
     variables: dict[str, str] | None = None
     code_state: str | None = None
     code_digest: str | None = None
-    settings: dict[str, str] | None = None
-    live_settings: list[str] | None = None
-    config_state: str | None = None
 
     def has_our_code(self) -> bool:
         """Return whether the node runs the same code as this process."""
         if self.version != __version__:
             return False
         return self.code_state == code_state() or self.code_digest == code_digest()
-
-    def has_started_with(self, settings: Settings, names: Iterable[str]) -> bool:
-        """Return whether the node is known to have started with these ones of `settings`."""
-        ours, theirs = digests(settings), self.settings
-        return isinstance(theirs, dict) and all(theirs.get(name) == ours[name] for name in names)
 
 
 def attempts(seconds: float, pause: float) -> Iterator[None]:
@@ -87,8 +73,8 @@ def home_lock(home: Path) -> Iterator[None]:
         # `is_locked` holds the lock for a moment.
         release = wait_for_lock(Home(home).node_lock, 0.05)
     except TimeoutError:
-        found = read_record(home)
-        where = f" at {found.url} (process {found.pid})" if found else ""
+        node = read_record(home)
+        where = f" at {node.url} (process {node.pid})" if node else ""
         raise AlreadyRunning(f"a node already runs on {home}{where}") from None
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
@@ -104,14 +90,20 @@ def is_locked(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def node_record(settings: Settings, url: str, live_settings: list[str]) -> Iterator[None]:
+def node_record(home: Path, url: str) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
-    path = Home(settings.home).node_record
+    path = Home(home).node_record
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
     pid, started = this_process()
-    digested = code_state(), code_digest(), digests(settings)
-    record = RunningNode(pid, started, url, __version__, variables, *digested, live_settings)
-    record = record._replace(config_state=state(str(Home(settings.home).config)))
+    record = RunningNode(
+        pid=pid,
+        started=started,
+        url=url,
+        version=__version__,
+        variables=variables,
+        code_state=code_state(),
+        code_digest=code_digest(),
+    )
     temporary = path.with_suffix(".tmp")
     with disk_errors(path):
         temporary.write_text(json.dumps(record._asdict()) + "\n")
@@ -128,9 +120,9 @@ def read_record(home: Path) -> RunningNode | None:
     """Return the node of a home if it is running."""
     try:
         with open_shared(Home(home).node_record) as file:
-            found = json.load(file)
-        # Another version may have more fields.
-        record = RunningNode(*map(found.get, RunningNode._fields))
+            fields = json.load(file)
+        # Another version of dpip may have written more fields, or fewer.
+        record = RunningNode(**{name: fields.get(name) for name in RunningNode._fields})
     except (AttributeError, OSError, ValueError):
         return None
     # Without start times, only the lock tells that a killed node has not left this record.

@@ -44,8 +44,6 @@ class Node:
         self.core = core
         self.settings, self.stored, self.stop = core.settings, core.stored, core.stop
         self.index, self.pages, self.supervisor = core.index, core.pages, core.supervisor
-        self.live_settings = [name for names in extensions.live_settings for name in names]
-        """The settings that can change without a restart."""
         self._services = extensions.services
         self._kept_pages = KeptPages(self.stored.state, self.stored.catalog)
         self._kept_at_commit = -1

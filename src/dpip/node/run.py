@@ -136,7 +136,7 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
 
         def ready(url: str) -> None:
             node.prepare(url)
-            until_stopped.enter_context(process.node_record(settings, url, node.live_settings))
+            until_stopped.enter_context(process.node_record(settings.home, url))
             log.info("ready at %s", url)
             on_ready(url)
             node.start_background(url)
