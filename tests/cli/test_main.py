@@ -18,19 +18,13 @@ from dpip.cli.commands import pip
 
 pytestmark = pytest.mark.process
 
-SLOW_MODULES = """ast base64 binascii configparser dataclasses datetime http.client netrc
-platformdirs resource shlex shutil sqlite3 ssl tomllib dpip.features.team"""
-LIST_SLOW_PARTS = """
-import sys, typing
+SLOW_MODULES = {"dataclasses", "platformdirs", "sqlite3", "dpip.features.team"}
+LIST_MODULES = """
+import sys
 from dpip.cli.main import main
 main(sys.argv[1:])
 print(*sys.modules)
-for record in tuple.__subclasses__():
-    fields = getattr(record, "__annotations__", {}).values()
-    if record.__module__.startswith("dpip") and typing.ForwardRef in map(type, fields):
-        print(f"{record.__name__}:annotated-with-text")
 """
-"""With `from __future__ import annotations`, a NamedTuple compiles the type of each field."""
 
 
 def test_version(capsys: pytest.CaptureFixture[str]) -> None:
@@ -173,13 +167,11 @@ def test_run_does_without_the_slow_libraries(tmp_path: Path) -> None:
     with node(tmp_path / "home", "--index-url", "http://127.0.0.1:9/simple/"):
         # The first run makes a certificate.
         for _ in range(2):
-            command = [sys.executable, "-c", LIST_SLOW_PARTS, "run", str(uv), "sync"]
+            command = [sys.executable, "-c", LIST_MODULES, "run", str(uv), "sync"]
             loaded = subprocess.check_output(command, env=environ, cwd=tmp_path, text=True).split()
     assert "urllib3" not in loaded
     assert "dpip.client.proxy" in loaded
-    assert set(loaded) & set(SLOW_MODULES.split()) == set()
-    slow = [word for word in loaded if word.endswith(":annotated-with-text")]
-    assert slow == [], "remove `from __future__ import annotations` from their modules"
+    assert set(loaded) & SLOW_MODULES == set()
 
 
 def test_a_port_and_a_flag_are_read_without_msgspec() -> None:

@@ -60,7 +60,7 @@ from dpip.base.system.processes import (
 from dpip.base.timeouts import Timeouts
 from dpip.home import Home, prepare
 from dpip.ipc.admin import RESTART_HINT, Admin, connect, connect_without_proof
-from dpip.ipc.messages import request
+from dpip.ipc.messages import read_json, request
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import (
     STARTED_WITH,
@@ -136,10 +136,10 @@ class NotRestartable(DpipError):
 
 def running(home: Path) -> RunningNode:
     """Return the running node of a home. Raises NotRunning."""
-    found = read_record(home)
-    if found is None:
+    node = read_record(home)
+    if node is None:
         raise NotRunning(f"no node runs on {home}")
-    return found
+    return node
 
 
 def admin(home: Path) -> Admin:
@@ -156,26 +156,26 @@ def ensure_running(settings: Settings) -> RunningNode:
     """
     home, variables = settings.home, _inherited(os.environ)
     with _as_user(home) as has_other_users:
-        found = _settled(home)
-        if found and Home(home).has_guests():
-            found = _caught_up(home, found, with_pages=not has_other_users)
-        has_our_variables = found is not None and found.variables == variables
+        node = _settled(home)
+        if node and Home(home).has_guests():
+            node = _caught_up(home, node, with_pages=not has_other_users)
+        has_our_variables = node is not None and node.variables == variables
         # After an upgrade of dpip, the old node will do while another install depends on it.
-        if found and has_our_variables and (has_other_users or found.has_our_code()):
-            return found
-        is_shared = (found is not None and found.variables is None) or serves_others(home)
-        if found and is_shared:
-            if not has_other_users and is_outdated(found):
-                found = _successor(home, found)
-            _require_same(settings, found)
-            return found
+        if node and has_our_variables and (has_other_users or node.has_our_code()):
+            return node
+        is_shared = (node is not None and node.variables is None) or serves_others(home)
+        if node and is_shared:
+            if not has_other_users and is_outdated(node):
+                node = _successor(home, node)
+            _require_same(settings, node)
+            return node
         if is_shared or needs_port(home):
             # Others will use the node that is started here. So `DPIP_OFFLINE=1 dpip install` must
             # not leave them a node that differs from the settings in the file.
             _require_same(settings, None)
-        if found and has_other_users:
-            raise _in_use(found, variables)
-        if found:
+        if node and has_other_users:
+            raise _in_use(node, variables)
+        if node:
             stop(home)
         return _start_on_any_port(settings, user_environment(os.environ))
 
@@ -338,8 +338,8 @@ def using(home: Path, *, stop_node: bool = False) -> Iterator[None]:
 def stop_if_unused(home: Path) -> None:
     """Stop a node that is not shared, unless another process is using it. Raises StopFailed."""
     with using(home), _as_user(home) as has_other_users:
-        found = read_record(home)
-        if found and found.variables is not None and not has_other_users:
+        node = read_record(home)
+        if node and node.variables is not None and not has_other_users:
             stop(home)
 
 
@@ -372,9 +372,9 @@ def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> Runnin
         return start(settings, ["--port", "0"], environ)
     except AlreadyRunning:
         # Another process is starting it at this moment.
-        if (found := wait_for(settings.home)) is None:
+        if (node := wait_for(settings.home)) is None:
             raise
-        return found
+        return node
 
 
 def _is_owners_port(settings: Settings) -> bool:
@@ -417,8 +417,8 @@ def serves_others(home: Path) -> bool:
 def wait_for(home: Path) -> RunningNode | None:
     """Return the node of a home that another process is starting; None if it does not answer."""
     for _ in attempts(Timeouts.from_environment().node_start, 0.05):
-        if (found := _answering(home)) is not None:
-            return found
+        if (node := _answering(home)) is not None:
+            return node
     return None
 
 
@@ -506,12 +506,12 @@ def _launch_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] 
         port = {"port": urlsplit(node.url).port} if launch["any_port"] else {}
         return as_arguments(launch["flags"] | port), launch["environ"]
     # A node that hangs, or is too old for the question, needs a restart most of all.
-    if (found := launch_of(node.pid) if may_signal(home, node) else None) is None:
+    if (process := launch_of(node.pid) if may_signal(home, node) else None) is None:
         raise NotRestartable(
             f"the node (process {node.pid}) does not say how it was started",
             hint="run `dpip node stop`, and start it as before",
         )
-    (_, *words), environ = found
+    (_, *words), environ = process
     if words[: len(_RUN)] != _RUN or "--home" not in words:
         return None
     # `start` puts the flags after `--home DIR`.
@@ -523,23 +523,23 @@ def stop(home: Path) -> RunningNode:
 
     Raises NotRunning and StopFailed.
     """
-    found, timeouts = running(home), Timeouts.from_environment()
-    if may_signal(home, found):
-        resume_if_suspended(home, found)
-        request_stop(found.pid)
+    node, timeouts = running(home), Timeouts.from_environment()
+    if may_signal(home, node):
+        resume_if_suspended(home, node)
+        request_stop(node.pid)
     else:
         # The ID may be that of another process. On a connection, the node proves who it is.
-        Admin(home, found).post("stop")
-    if _ends_within(timeouts.node_stop, home, found):
-        return found
-    if may_signal(home, found):
+        Admin(home, node).post("stop")
+    if _ends_within(timeouts.node_stop, home, node):
+        return node
+    if may_signal(home, node):
         # Nothing is lost by that: a home is made to survive a crash.
-        sys.stderr.write(f"dpip: the node (process {found.pid}) does not stop, so it is killed\n")
-        kill(found.pid)
-        if _ends_within(timeouts.node_settling, home, found):
-            return found
+        sys.stderr.write(f"dpip: the node (process {node.pid}) does not stop, so it is killed\n")
+        kill(node.pid)
+        if _ends_within(timeouts.node_settling, home, node):
+            return node
     raise StopFailed(
-        f"the node (process {found.pid}) did not stop in time",
+        f"the node (process {node.pid}) did not stop in time",
         hint="check that this process is the node, and end it yourself",
     )
 
@@ -572,15 +572,15 @@ def readiness(home: Path, url: str) -> dict[str, Any]:
 
 def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
-    found = _get(url, "/upstream/", 30.0, home, headers)
+    answer = _get(url, "/upstream/", 30.0, home, headers)
     # With the headers of `plan_headers` the node says more. An error has neither key.
     expected_key = "has_rules" if headers else "urls"
-    if expected_key not in found:
+    if expected_key not in answer:
         hint = f"if it is of an earlier version, {RESTART_HINT}"
         raise NotRunning(
-            f"the node does not know its index: {found.get('message', 'no answer')}", hint=hint
+            f"the node does not know its index: {answer.get('message', 'no answer')}", hint=hint
         )
-    return found
+    return answer
 
 
 def _get(
@@ -604,16 +604,16 @@ def _get(
         with request(
             connection or connect_without_proof(url, timeout), url, path, login
         ) as response:
-            found = response.json()
+            answer = read_json(response)
     except (OSError, ValueError) as error:
         raise NotRunning(f"{url} does not answer: {error}", hint=RESTART_HINT) from None
-    return dict(found)
+    return dict(answer)
 
 
 def _answering(home: Path) -> RunningNode | None:
-    found = read_record(home)
+    node = read_record(home)
     try:
-        return found if found and health(found.url, timeout=2.0) else None
+        return node if node and health(node.url, timeout=2.0) else None
     except NotRunning:
         return None
 
@@ -627,8 +627,8 @@ def _settled(home: Path) -> RunningNode | None:
         if (recorded := read_record(home)) is None:
             return None
         resume_if_suspended(home, recorded)
-        if (found := _answering(home)) is not None:
-            return found
+        if (node := _answering(home)) is not None:
+            return node
         pid = recorded.pid
     raise NotRunning(f"the node (process {pid}) does not answer", hint=RESTART_HINT)
 
@@ -653,10 +653,10 @@ def _failure(output: str) -> DpipError:
     """Return the error that the child reported as JSON in its last line."""
     lines = output.strip().splitlines()
     try:
-        found = json.loads(lines[-1])
+        reported = json.loads(lines[-1])
         # Callers act on the kind of error: after PortTaken, for example, they try another port.
-        kind = _KNOWN.get(found["error"], StartFailed)
-        return kind(found["message"], hint=found["hint"])
+        kind = _KNOWN.get(reported["error"], StartFailed)
+        return kind(reported["message"], hint=reported["hint"])
     except (IndexError, KeyError, TypeError, ValueError):
         # After a crash, the last line is that of the traceback, which names the exception.
         return StartFailed(lines[-1] if lines else "the node did not answer in time")

@@ -1,4 +1,4 @@
-"""The client of the admin API, for commands. It is imported before each install.
+"""The client of the admin API, for commands.
 
 `GET /admin/NAME?KEY=TEXT` asks, and `POST /admin/NAME` with a JSON object changes something. The
 answer is one JSON value, or with a status other than 200 an error. Long operations answer with
@@ -16,15 +16,15 @@ from urllib.parse import urlencode, urlsplit
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.node_proof import NotOurNode, require_proof
 from dpip.base.timeouts import Timeouts
-from dpip.ipc.messages import request
+from dpip.ipc.messages import read_json, read_json_lines, request
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import attempts, is_locked, read_record, resume_if_suspended
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
+    from http.client import HTTPResponse
     from pathlib import Path
 
-    from dpip.ipc.messages import NodeResponse
     from dpip.ipc.process import RunningNode
 
 TIMEOUT = 60.0
@@ -66,17 +66,17 @@ class Admin:
         """Ask a question. Arguments are sent as text."""
         query = urlencode(arguments, errors="surrogateescape")
         with self._request(f"{name}?{query}", None, TIMEOUT) as response:
-            return response.json()
+            return read_json(response)
 
     def post(self, name: str, /, **arguments: object) -> Any:
         """Make a change, which is in force when this returns. Arguments are sent as JSON."""
         with self._request(name, json.dumps(arguments), TIMEOUT) as response:
-            return response.json()
+            return read_json(response)
 
     def stream(self, name: str, /, **arguments: object) -> Generator[Any]:
         """Run a long operation and yield its reports. Closing the iterator cancels it."""
         with self._request(name, json.dumps(arguments), None) as response:
-            for report in response.json_lines():
+            for report in read_json_lines(response):
                 if "error" in report:
                     raise _error(report)
                 yield report
@@ -84,7 +84,7 @@ class Admin:
     @contextlib.contextmanager
     def _request(
         self, path: str, body: str | None, timeout: float | None
-    ) -> Iterator[NodeResponse]:
+    ) -> Iterator[HTTPResponse]:
         node = self.node
         resume_if_suspended(self._home, node)
         headers = {"Authorization": f"Bearer {self._owner.admin_token(node.pid, node.started)}"}
@@ -95,7 +95,7 @@ class Admin:
             connection.settimeout(timeout)
             with request(connection, node.url, f"/admin/{path}", headers, body) as response:
                 if response.status != 200:
-                    raise _error(response.json())
+                    raise _error(read_json(response))
                 yield response
         except (OSError, ValueError) as error:
             raise NotRunning(f"{node.url} does not answer: {error}", hint=RESTART_HINT) from None
@@ -109,23 +109,20 @@ def connect(
     With `pid`, it must be that process. Raises NotOurNode, and other kinds of OSError.
     """
     with contextlib.ExitStack() as unproved:
-        found = unproved.enter_context(connect_without_proof(url, timeout or TIMEOUT))
-        if require_proof(found, token) != pid and pid is not None:
+        connection = unproved.enter_context(connect_without_proof(url, timeout or TIMEOUT))
+        if require_proof(connection, token) != pid and pid is not None:
             raise NotOurNode("the node has been replaced by another one")
-        found.settimeout(timeout)
+        connection.settimeout(timeout)
         unproved.pop_all()
-    return found
+    return connection
 
 
 def connect_without_proof(url: str, timeout: float) -> socket.socket:
     """Return a connection to whoever listens at the URL of a node. Raises OSError."""
     parts = urlsplit(url)
-    # A host that is given as text makes Python import its IDNA codec, even for an address.
-    host: Any = parts.hostname or ""
-    address = host.encode() if host.isascii() else host, parts.port or 80
-    found = socket.create_connection(address, timeout)
-    found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return found
+    connection = socket.create_connection((parts.hostname or "", parts.port or 80), timeout)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connection
 
 
 def _is_listening(url: str) -> bool:
