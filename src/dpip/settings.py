@@ -1,12 +1,16 @@
 """Settings of dpip: defaults < configuration file < environment < command line."""
 
+import difflib
 import os
 import re
+import tomllib
 from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, cast, get_args
 
 from dpip.base.errors import UsageError
+from dpip.base.http.public_hosts import PublicHosts
+from dpip.base.invitation import Invitation
 from dpip.base.quantities import OFF, parse_duration, parse_size
 from dpip.base.system.places import default_home
 from dpip.base.timeouts import Timeouts
@@ -66,8 +70,6 @@ _ON = frozenset({"1", "true", "yes", "on"})
 
 def _similar(word: str, known: Iterable[str]) -> str | None:
     """Return the known word that a misspelt one most likely means."""
-    import difflib  # noqa: PLC0415 - rarely needed
-
     return next(iter(difflib.get_close_matches(word, known, n=1)), None)
 
 
@@ -93,8 +95,6 @@ def _parse_list(text: str) -> tuple[str, ...]:
 
 
 def _parse_hosts(text: str) -> tuple[str, ...]:
-    from dpip.base.http.public_hosts import PublicHosts  # noqa: PLC0415 - rarely needed
-
     entries = _parse_list(text)
     PublicHosts(entries)
     return entries
@@ -129,8 +129,6 @@ def _parse_cluster_secret(text: str) -> str:
 
 
 def _parse_team(text: str) -> str:
-    from dpip.base.invitation import Invitation  # noqa: PLC0415 - rarely needed
-
     return text and Invitation.parse(text).text
 
 
@@ -389,8 +387,6 @@ def from_file(path: Path) -> dict[str, Any]:
     """
     if not path.is_file():
         return {}
-    import tomllib  # noqa: PLC0415 - rarely needed
-
     try:
         values = tomllib.loads(path.read_text("utf-8"))
     except (OSError, ValueError) as error:

@@ -4,6 +4,7 @@ They have one syntax in settings, options and the files of projects and mirrors:
 unit.
 """
 
+import difflib
 import re
 
 from dpip.base.errors import UsageError
@@ -75,8 +76,6 @@ _DURATION_HINT = "use a duration such as 30s, 12h or '7 days'"
 def _unit_hint(number: str, unit: str) -> str:
     if not unit:
         return f"add a unit, as in {number}h or '{number} days'"
-    import difflib  # noqa: PLC0415 - rarely needed
-
     units = ("seconds", "minutes", "hours", "days", "weeks")
     similar = difflib.get_close_matches(unit, units, n=1, cutoff=0.7)
     return f"did you mean '{number} {similar[0]}'?" if similar else _DURATION_HINT

@@ -7,15 +7,14 @@ subcommand with a module of its own is imported only if it is used.
 
 from __future__ import annotations
 
-import argparse
 import importlib
-import os
 from typing import TYPE_CHECKING
 
 from dpip.cli.arguments import Parser, subcommands, subparsers, suggestion
 from dpip.cli.command_table import COMMANDS, OTHER_NAMES, RAW_COMMANDS, WITHOUT_HOME
 
 if TYPE_CHECKING:
+    import argparse
     from collections.abc import Iterator, Sequence
 
 TOP_LEVEL = tuple(name for name in COMMANDS if " " not in name)
@@ -26,7 +25,7 @@ def parser_of(name: str, words: Sequence[str] | None = None) -> Parser:
 
     With `words`, it knows the options of only those subcommands that these arguments can name.
     """
-    parser = Parser(prog=f"dpip {name}", description=COMMANDS[name][1], formatter_class=_formatter)
+    parser = Parser(prog=f"dpip {name}", description=COMMANDS[name][1])
     if name not in RAW_COMMANDS:
         _declare(parser, name)
     for child, (_, summary) in COMMANDS.items():
@@ -47,15 +46,6 @@ def _declare(parser: argparse.ArgumentParser, name: str) -> None:
     module = importlib.import_module(f"dpip.{COMMANDS[name][0]}")
     module.add_arguments(parser)
     parser.set_defaults(run=getattr(module, "run", None))  # `store` has only subcommands
-
-
-def _formatter(prog: str) -> argparse.HelpFormatter:
-    # Without a width, argparse imports shutil to find it out.
-    try:
-        width = os.get_terminal_size().columns - 2
-    except OSError:
-        width = 78
-    return argparse.HelpFormatter(prog, width=width)
 
 
 def all_parsers() -> dict[str, argparse.ArgumentParser]:

@@ -28,6 +28,7 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 import threading
 from collections import Counter
 from functools import partial
@@ -47,6 +48,7 @@ from dpip.base.errors import (
     PortTaken,
     UsageError,
 )
+from dpip.base.http.addresses import is_loopback
 from dpip.base.http.node_proof import NotOurNode
 from dpip.base.http.pip_config import NETWORK_VARIABLES, user_environment, with_absolute_paths
 from dpip.base.system.processes import (
@@ -231,7 +233,7 @@ def is_outdated(node: RunningNode) -> bool:
     """Return whether a node runs an earlier version of dpip, or other code of this version."""
     if node.version == __version__:
         return not node.has_our_code()
-    from packaging.version import Version
+    from packaging.version import Version  # noqa: PLC0415 - slow, rarely needed
 
     # A later version is not outdated. Otherwise two installations of dpip that share a home would
     # replace each other's node in turn.
@@ -399,14 +401,12 @@ def needs_port(home: Path) -> bool:
 
 def serves_others(home: Path) -> bool:
     """Return whether a home is set up for other machines: by its address, or by an invitation."""
-    from dpip.base.http.addresses import is_loopback
-
     if not is_loopback(saved(home).host):
         return True
     # Behind a reverse proxy, a team's node listens on loopback too.
     if not Home(home).has_state():
         return False
-    from dpip.store.state import State
+    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
 
     # If the state cannot be read, the node that is about to start says why.
     with contextlib.suppress(DpipError), contextlib.closing(State(home)) as state:
@@ -431,8 +431,6 @@ def start(
     default that of this process, so that it has the same index as with `dpip node run`.
     Raises the error that the node reported, or StartFailed.
     """
-    import tempfile
-
     command = [sys.executable, *_RUN, "--background", "--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(

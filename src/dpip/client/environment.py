@@ -18,8 +18,10 @@ import contextlib
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
+import tempfile
 import threading
 import time
 from pathlib import Path
@@ -133,14 +135,12 @@ def _in_folder_below(
         contextlib.ExitStack() as stack,
     ):
         if parent is None:
-            import tempfile  # noqa: PLC0415 - slow, and each install would wait for it
-
             parent = Path(tempfile.gettempdir())
         else:
             parent.mkdir(0o700, parents=True, exist_ok=True)
             _remove_abandoned(parent)
         (folder := parent / f"dpip-{os.urandom(8).hex()}").mkdir(0o700)
-        stack.callback(_remove, folder)
+        stack.callback(shutil.rmtree, folder, ignore_errors=True)
         # The lock shows `_remove_abandoned` of other commands that this proxy still runs.
         stack.callback(try_lock(folder / _IN_USE))
         # If `prepare` fails, the stack removes the folder. Otherwise the caller does, later.
@@ -155,18 +155,7 @@ def _remove_abandoned(parent: Path) -> None:
             if folder.stat().st_mtime < time.time() - DAY:
                 # Lock and release it. If its proxy still runs, that raises, and it stays.
                 try_lock(folder / _IN_USE)()
-                # Unlike `_remove`, this follows no link: the folder is not this command's own.
-                import shutil  # noqa: PLC0415 - slow, and rarely needed
-
                 shutil.rmtree(folder)
-
-
-def _remove(folder: Path) -> None:
-    """Remove the folder of a proxy, which has only files. `shutil` would take longer to import."""
-    with contextlib.suppress(OSError):
-        for file in folder.iterdir():
-            file.unlink(missing_ok=True)
-        folder.rmdir()
 
 
 def _trusted(variable: str, own: str, certificate: Path) -> bytes:

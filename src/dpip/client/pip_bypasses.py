@@ -14,6 +14,7 @@ follows (`cli/commands/pip.py`).
 
 import os
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby, pairwise
@@ -155,8 +156,6 @@ def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
 
 def _shell_commands(text: str) -> list[list[str]]:
     """Return the commands that a word has for a shell."""
-    import shlex  # noqa: PLC0415 - few commands have a script
-
     if inner := re.search(_SUBSTITUTION, text):
         # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
         outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"

@@ -26,8 +26,6 @@ _VARIABLES = (
 )
 _PIP_OPTIONS = ("index-url", "extra-index-url")
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
-_TOOL_KEY = re.compile(r"\b(?:uv|poetry|pdm)\b|\\[uUx]")
-"""The key of a table of a package tool, or an escape with which it may be spelled."""
 _OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
 
 
@@ -152,7 +150,7 @@ def project_indexes(folder: Path) -> Iterator[NamedIndex]:
         found: list[NamedIndex] = []
         is_root = "workspace" in uv_table(parent)
         for name in TABLES:
-            if document := _tool_document(parent / name):
+            if document := _parsed(read_text(parent / name)):
                 # The tools report invalid files themselves.
                 with suppress(UsageError):
                     found += _declared(document, name)
@@ -181,20 +179,12 @@ def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[st
 
 def uv_table(folder: Path) -> dict[str, Any]:
     """Return `tool.uv` of the pyproject.toml in a folder, as `read_toml` does."""
-    document = _tool_document(folder / "pyproject.toml")
-    return table(document and document.data, "tool", "uv")
+    return table(read_toml(folder / "pyproject.toml"), "tool", "uv")
 
 
 def read_toml(path: Path) -> dict[str, Any]:
     """Return the contents of a TOML file, not to be changed; empty if it cannot be read."""
     return document.data if (document := _parsed(read_text(path))) else {}
-
-
-def _tool_document(path: Path) -> TomlDocument | None:
-    """Return a TOML file, unless it is invalid or certain to have no settings of a package tool."""
-    text = read_text(path)
-    # Loading the parser takes longer than reading all files of a command.
-    return None if path.name == "pyproject.toml" and not _TOOL_KEY.search(text) else _parsed(text)
 
 
 @lru_cache(16)

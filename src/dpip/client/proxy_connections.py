@@ -8,6 +8,7 @@ from the client means that the response is complete.
 from __future__ import annotations
 
 import contextlib
+import http.client
 import json
 import re
 import selectors
@@ -411,8 +412,6 @@ def _through_tunnel(settings: ConnectionSettings, place: Origin) -> socket.socke
     proxy, headers = settings.proxy_for(_url(place))
     if not proxy:
         return _open(place)
-    import http.client  # noqa: PLC0415 - few users have a proxy, and a first request would wait
-
     way = http.client.HTTPConnection(*origin(proxy)[1:], timeout=CONNECT_TIMEOUT)
     way.set_tunnel(place[1], place[2], headers)
     try:

@@ -111,7 +111,7 @@ def _serve(proxy: Proxy, certificates: ProxyCertificates) -> None:
     # However this thread ends, no tool may be left waiting at the port.
     with contextlib.closing(proxy):
         try:
-            # Only here, so that its TLS and HTTP libraries are loaded while the tool starts.
+            # Only here, so that the server and h11 are loaded while the tool starts.
             from dpip.client.proxy_server import ProxyServer  # noqa: PLC0415
 
             ProxyServer(proxy, certificates).run()

@@ -9,6 +9,7 @@ installed yet, and each `dpip run` would wait for it.
 
 import contextlib
 import os
+import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import blake2b
 from pathlib import Path
@@ -95,8 +96,6 @@ def known_caches(home: Path) -> list[KnownCache]:
 
 def forget_caches(home: Path) -> None:
     """Make the node leave all caches alone."""
-    import shutil  # noqa: PLC0415 - slow, and each install would wait for it
-
     for folder in _records(home):
         shutil.rmtree(folder, ignore_errors=True)
 

@@ -13,9 +13,11 @@ for trusted certificates" and RFC 5280, on which Microsoft's verifier is based.
 
 from __future__ import annotations
 
+import ssl
 import threading
 import time
 from contextlib import suppress
+from datetime import UTC, datetime
 from hashlib import sha256
 from ipaddress import ip_address, ip_network
 from pathlib import Path
@@ -25,7 +27,6 @@ from dpip.base.cache_directory import replace
 from dpip.base.system.roots import system_roots
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Callable, Collection
 
     from cryptography import x509
@@ -77,8 +78,6 @@ class ProxyCertificates:
 
     def context(self, other_host: str = "") -> ssl.SSLContext:
         """Return the context for a TLS server. Raises OSError, and ValueError for a bad name."""
-        import ssl
-
         with self._lock:
             if other_host not in self._contexts:
                 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -178,8 +177,6 @@ class Authority:
     def _sign(
         self, owner: ec.EllipticCurvePrivateKey, subject: x509.Name, *extensions: x509.ExtensionType
     ) -> bytes:
-        from datetime import UTC, datetime
-
         from cryptography import x509
         from cryptography.hazmat.primitives import hashes, serialization
 

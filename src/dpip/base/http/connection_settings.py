@@ -3,19 +3,18 @@
 import errno
 import ipaddress
 import os
+import ssl
 import threading
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import NamedTuple, Self
 
+from dpip.base.http.credentials import basic
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.urls import origin, split_credentials
 from dpip.base.system.proxies import system_proxy
 from dpip.base.system.roots import BUNDLES, HAS_VERIFIER
-
-if TYPE_CHECKING:
-    import ssl
 
 _making_context = threading.Lock()
 
@@ -47,8 +46,6 @@ class ConnectionSettings(NamedTuple):
 
         Raises Unreachable for an unsupported kind of proxy.
         """
-        from dpip.base.http.credentials import basic  # noqa: PLC0415 - tools start without it
-
         scheme, host, _ = origin(url)
         proxy = self.https_proxy if scheme == "https" else self.http_proxy
         if self.bypasses_proxy(url):
@@ -130,8 +127,6 @@ def _matches(rule: str, host: str, port: int) -> bool:
 def _context(
     certificates: tuple[str, ...], client_certificate: str, is_trusted: bool, /
 ) -> "ssl.SSLContext":
-    import ssl  # noqa: PLC0415 - `dpip run` starts its command without it
-
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if is_trusted:
         context.check_hostname = False
@@ -163,8 +158,6 @@ def _context(
 
 def _system_certificates() -> list[str]:
     """Return where the system has its certificates; not every Python's OpenSSL knows."""
-    import ssl  # noqa: PLC0415
-
     known = ssl.get_default_verify_paths()
     found = [path for path in (known.cafile, known.capath) if path]
     if not known.cafile and not any(Path(path).glob("*.0") for path in found):

@@ -8,11 +8,12 @@ once for each host.
 from __future__ import annotations
 
 import json
+import netrc
 import os
 import subprocess
 import threading
 import time
-from binascii import b2a_base64
+from base64 import b64encode
 from functools import cached_property
 from importlib import import_module
 from pathlib import Path
@@ -23,7 +24,6 @@ from dpip.base.http.urls import origin, split_credentials, without_credentials
 from dpip.base.system.programs import as_in_shell
 
 if TYPE_CHECKING:
-    import netrc
     from collections.abc import Callable, Iterable
 
     Login = tuple[str, str]
@@ -100,8 +100,6 @@ class Credentials:
         path = next(filter(Path.is_file, paths), None)
         if path is None:
             return None
-        import netrc  # noqa: PLC0415 - slow, and each install would wait for it
-
         try:
             return netrc.netrc(str(path))
         except (netrc.NetrcParseError, OSError, UnicodeDecodeError):
@@ -166,7 +164,7 @@ class FixedLogin:
 
 def basic(user: str, password: str) -> str:
     """Return the Authorization value of RFC 7617."""
-    return "Basic " + b2a_base64(f"{user}:{password}".encode(), newline=False).decode()
+    return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
 
 
 def _from_keyring(services: Iterable[str], user: str | None) -> Login | None:

@@ -12,6 +12,7 @@ import hmac
 import os
 import re
 import time
+from base64 import b64decode
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -66,8 +67,6 @@ def owner_token_in(authorization: str) -> str:
     """Return the owner's token if the value of an Authorization header has it, else ""."""
     scheme, _, secret = authorization.partition(" ")
     if scheme == "Basic":
-        from binascii import a2b_base64  # noqa: PLC0415 - tools start without it
-
         with suppress(ValueError):
-            secret = a2b_base64(secret).decode().partition(":")[2]
+            secret = b64decode(secret).decode().partition(":")[2]
     return secret if secret.startswith(OWNER_PREFIX) else ""

@@ -14,6 +14,7 @@ Three things make this more than reading those files:
    what holds for the user from what holds for one command, such as its PIP_INDEX_URL.
 """
 
+import configparser
 import contextlib
 import json
 import os
@@ -167,8 +168,6 @@ def in_file(path: Path, *, before_setup: bool = False) -> dict[str, dict[str, st
         text = path.read_text()
     except OSError:
         return {}  # as for pip
-    import configparser  # noqa: PLC0415 - most of the files do not exist
-
     parser = configparser.RawConfigParser()
     try:
         parser.read_string(restore(text) if before_setup else text)

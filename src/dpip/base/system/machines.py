@@ -22,10 +22,12 @@ All this is for Linux with /proc. Elsewhere, every folder is this machine's.
 """
 
 import errno
+import hashlib
 import os
 import re
 import stat
 import sys
+import tempfile
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -206,9 +208,6 @@ def locks_reach(folder: Path, mounts: str) -> bool:
 
 def local_folder(shared: Path) -> Path:
     """Return where this machine works as a guest of a folder. It may not exist."""
-    import hashlib
-    import tempfile
-
     # The temporary directory may be shared as well.
     ours = this_machine() or Claim("", "", "")
     key = os.fsencode(f"{shared.resolve()} {ours.boot} {ours.namespaces}")

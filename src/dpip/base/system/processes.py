@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any
 
 if sys.platform == "win32":
     from . import windows
+else:
+    import resource
 
 if TYPE_CHECKING:
     import asyncio
@@ -162,8 +164,6 @@ def allow_open_files(needed: int) -> int:
     if sys.platform == "win32":
         return needed
     else:
-        import resource
-
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         if soft == resource.RLIM_INFINITY:
             return needed

@@ -8,6 +8,7 @@ does.
 from __future__ import annotations
 
 import os
+import shutil
 import sys
 from typing import TYPE_CHECKING
 
@@ -27,12 +28,7 @@ def find_program(name: str | os.PathLike[str], path: str | None = None) -> str |
         files = (os.path.join(place.strip('"'), name + end) for place in places for end in suffixes)
         return next(filter(os.path.isfile, files), None)
     else:
-        # As `shutil.which` does. That module loads three compression libraries, and each install
-        # would wait for them.
-        folders = os.environ.get("PATH", os.defpath) if path is None else path
-        places = [""] if os.path.dirname(name) else folders.split(os.pathsep) if folders else []
-        files = (os.path.join(place, name) for place in places)
-        return next((f for f in files if os.path.isfile(f) and os.access(f, os.X_OK)), None)
+        return shutil.which(name, path=path)
 
 
 def as_in_shell(command: Sequence[str], environ: Mapping[str, str] | None = None) -> list[str]:

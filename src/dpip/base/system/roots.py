@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import ssl
 import sys
 from pathlib import Path
 
@@ -19,8 +20,6 @@ BUNDLES = (
 def system_roots() -> bytes:
     """Return the authorities as PEM, with those that an administrator has added."""
     if sys.platform == "win32":
-        import ssl
-
         server = ssl.Purpose.SERVER_AUTH.oid
         stored = (
             ssl.DER_cert_to_PEM_cert(certificate)
@@ -30,19 +29,15 @@ def system_roots() -> bytes:
         # Windows downloads a public authority only when it first needs it.
         return "".join(stored).encode() + _of_pip()
     else:
-        # `ssl` only wraps this function, and takes three times as long to import.
-        from _ssl import get_default_verify_paths
-
-        variable, built_in, *_ = get_default_verify_paths()
-        paths = (os.environ.get(variable, built_in), *BUNDLES)
+        paths = filter(None, (ssl.get_default_verify_paths().cafile, *BUNDLES))
         # Not `Path.is_file`, which raises an error for a folder that this user may not enter.
         bundle = next(filter(os.path.isfile, paths), None)
-        found = Path(bundle).read_bytes() if bundle else _of_pip()
+        roots = Path(bundle).read_bytes() if bundle else _of_pip()
         if sys.platform == "darwin":
             from .keychain import added_roots
 
-            found += b"\n" + added_roots()
-        return found
+            roots += b"\n" + added_roots()
+        return roots
 
 
 def _of_pip() -> bytes:

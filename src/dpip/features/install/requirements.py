@@ -7,6 +7,7 @@ plain is left to pip, and the options in files keep their order, on which pip's 
 from __future__ import annotations
 
 import re
+import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -125,8 +126,6 @@ class WantedPackages:
 
     def _add_lock(self, path: Path, options: PipOptions) -> None:
         """Add the packages of a pylock.toml, as pins with hashes whose files are known."""
-        import tomllib  # noqa: PLC0415 - rarely needed
-
         from packaging import pylock, tags  # noqa: PLC0415 - slow, rarely needed
 
         if self._pip.release < FIRST_PIP_FOR_LOCKS or any(map(options.get, FOR_TAGS)):

@@ -7,6 +7,7 @@ brackets, commas and keys, which is enough to tell where each value begins.
 from __future__ import annotations
 
 import re
+import tomllib
 from collections import deque
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -47,8 +48,6 @@ class TomlDocument:
     """
 
     def __init__(self, text: str, name: str) -> None:
-        import tomllib  # noqa: PLC0415 - slow, and each install imports this module
-
         self.name = name
         self._text = text
         try:
