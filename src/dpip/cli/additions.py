@@ -1,11 +1,15 @@
 """What the commands of the core exchange with the features in `command_table.py`."""
 
-from collections.abc import Collection
-from typing import Any, NamedTuple
+from __future__ import annotations
 
-from dpip.client.command_files import ToolCommand
-from dpip.client.node_link import NodeLink
-from dpip.settings import Settings
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from dpip.client.command_files import ToolCommand
+    from dpip.client.node_link import NodeLink
+    from dpip.settings import Settings
 
 
 class ToolRun(NamedTuple):

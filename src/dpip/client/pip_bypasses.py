@@ -12,14 +12,15 @@ word can be read in two ways, it takes the one that reports an option. The calle
 follows (`cli/commands/pip.py`).
 """
 
+from __future__ import annotations
+
 import os
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby, pairwise
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.pip_config import (
     configuration,
@@ -33,6 +34,9 @@ from dpip.base.system.places import PIP_FILE, environment_of, environment_progra
 from dpip.base.system.programs import find_program
 from dpip.client.command_files import ToolCommand, option_values
 from dpip.client.processes import package_tool
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
 
 _SAFE_NAMES = """
     abi all-releases break-system-packages build-constraint build-option cache-dir cert

@@ -1,12 +1,13 @@
 """The indexes that package tools are configured with: in files, variables and arguments."""
 
+from __future__ import annotations
+
 import os
 import re
-from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.errors import UsageError
 from dpip.base.http.pip_config import settings_on
@@ -16,6 +17,9 @@ from dpip.client.command_files import ToolCommand, read_text
 from dpip.client.processes import may_start
 from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.resolver.project_files import TABLES, TomlDocument, declared_indexes, login_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
 
 MAX_INDEXES = 32
 PROXIED_INDEX = "dpip-public"

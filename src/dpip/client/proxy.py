@@ -27,23 +27,28 @@ starts, `proxy_process.py` loads the rest with its TLS and HTTP libraries: `prox
 connections and chooses their way, and `proxy_connections.py` serves them.
 """
 
+from __future__ import annotations
+
 import contextlib
 import os
 import socket
 import threading
-from collections.abc import Callable, Collection, Iterable
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urljoin
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, origin
 from dpip.client.locked_hashes import LockedHashes
 from dpip.client.named_files import NamedFile, NamedFiles
-from dpip.client.project_indexes import NamedIndex
 from dpip.client.proxy_report import ProxyReport
-from dpip.client.tool_settings import ToolSettings
 from dpip.ipc.admin import connect
 from dpip.simple.names import normalize, project_from_filename
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable
+
+    from dpip.client.project_indexes import NamedIndex
+    from dpip.client.tool_settings import ToolSettings
 
 Origin = tuple[str, str, int]
 USER = "dpip"

@@ -4,21 +4,26 @@ Each tool has settings of its own. That pip trusts a host without a certificate 
 trust it. So the proxy chooses the settings for each request, by its User-Agent.
 """
 
+from __future__ import annotations
+
 import contextlib
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
 
-from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.pip_config import connection_settings, settings_on
 from dpip.base.system.places import poetry_folder
 from dpip.client.command_files import ToolCommand, option_values, read_text
 from dpip.client.processes import may_start
 from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents, uv_table
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.base.http.connection_settings import ConnectionSettings
 
 _TIMEOUTS = (
     *("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT", "UV_HTTP_TIMEOUT"),

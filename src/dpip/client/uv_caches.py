@@ -7,18 +7,22 @@ The folders are found as uv's manual describes, and not by running `uv cache dir
 installed yet, and each `dpip run` would wait for it.
 """
 
+from __future__ import annotations
+
 import contextlib
 import os
 import shutil
-from collections.abc import Iterable, Mapping, Sequence
 from hashlib import blake2b
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.system.programs import find_program
 from dpip.client.command_files import ToolCommand, project_folders
 from dpip.client.tool_settings import settings_in_scripts, settings_of_uv
 from dpip.home import Home
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
 
 VARIABLE = "UV_CACHE_DIR"
 

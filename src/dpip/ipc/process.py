@@ -4,15 +4,15 @@
 the lock decides whether a node runs. On Linux without /proc, start times are unknown.
 """
 
+from __future__ import annotations
+
 import contextlib
 import functools
 import json
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator
-from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import __version__
 from dpip.base.errors import AlreadyRunning, HomeNotWritable
@@ -21,6 +21,10 @@ from dpip.base.system.locks import is_held, try_lock
 from dpip.base.system.processes import is_suspended, resume, start_time
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.code import code_digest, code_state
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
 
 STARTED_WITH = "DPIP_STARTED_WITH"
 """Variable that hands `RunningNode.variables` to a new node, as JSON."""

@@ -1,10 +1,14 @@
 """What the proxy of a command tells the node with each request of a tool."""
 
+from __future__ import annotations
+
 import json
-from collections.abc import Iterable
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.connection_settings import ConnectionSettings
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 RELAY = "dpip-relay"
 """Header with a `RelayContext` as JSON."""

@@ -1,20 +1,24 @@
 """Connection settings: proxies, certificates and trusted hosts, as pip understands them."""
 
+from __future__ import annotations
+
 import errno
 import ipaddress
 import os
 import ssl
 import threading
-from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from pathlib import Path
-from typing import NamedTuple, Self
+from typing import TYPE_CHECKING, NamedTuple, Self
 
 from dpip.base.http.credentials import basic
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.urls import origin, split_credentials
 from dpip.base.system.proxies import system_proxy
 from dpip.base.system.roots import BUNDLES, HAS_VERIFIER
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
 
 _making_context = threading.Lock()
 
@@ -66,7 +70,7 @@ class ConnectionSettings(NamedTuple):
         names = {host, f"{host}:{port}", f"[{host}]", f"[{host}]:{port}"}
         return not names.isdisjoint(map(str.lower, self.trusted_hosts))
 
-    def tls_context(self, url: str) -> "ssl.SSLContext":
+    def tls_context(self, url: str) -> ssl.SSLContext:
         """Return the TLS context for a host. Hosts with the same settings share one.
 
         Raises Unreachable if a certificate file cannot be read.
@@ -126,7 +130,7 @@ def _matches(rule: str, host: str, port: int) -> bool:
 @lru_cache(32)
 def _context(
     certificates: tuple[str, ...], client_certificate: str, is_trusted: bool, /
-) -> "ssl.SSLContext":
+) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if is_trusted:
         context.check_hostname = False

@@ -14,6 +14,8 @@ Three things make this more than reading those files:
    what holds for the user from what holds for one command, such as its PIP_INDEX_URL.
 """
 
+from __future__ import annotations
+
 import configparser
 import contextlib
 import json
@@ -22,13 +24,12 @@ import re
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
 from importlib.machinery import PathFinder
 from itertools import chain
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.cache_directory import default_directory, replace, state
 from dpip.base.config_lines import restore
@@ -38,6 +39,9 @@ from dpip.base.http.urls import index_root, origin
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PIP_FILE, environment_of, environment_program, pip_configuration
 from dpip.base.system.programs import find_program
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
 _PUBLIC = """
 try:

@@ -21,6 +21,8 @@ loses them when it closes the file anywhere, so nothing else may open it.
 All this is for Linux with /proc. Elsewhere, every folder is this machine's.
 """
 
+from __future__ import annotations
+
 import errno
 import hashlib
 import os
@@ -29,12 +31,14 @@ import stat
 import sys
 import tempfile
 import threading
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, Self
+from typing import TYPE_CHECKING, NamedTuple, Self
 
 from .files import create, is_private, rename_new, user_id
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 CLAIM = "machine.lock"
 _JOB_VARIABLES = ("SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID")

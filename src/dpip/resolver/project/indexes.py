@@ -3,12 +3,16 @@
 This is imported before each install, so it uses only the standard library.
 """
 
+from __future__ import annotations
+
 import re
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
-from dpip.resolver.formats.toml_document import Keys, TomlDocument
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from dpip.resolver.formats.toml_document import Keys, TomlDocument
 
 TABLES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
     "uv.toml": (("uv", ("index",)),),
