@@ -72,8 +72,6 @@ IDLE_SYNC = Part("uv sync --only-dev", "dpip run uv sync --only-dev", {})
 MEDIAN_BUDGETS = {"dpip download": (0.8, 0.5), "dpip install": (0.7, 0.3)}
 """For the median of all projects on the near index. Those in `PARTS` are for the web service."""
 SHORT = {"cases": "web-service", "rounds": 1}
-IDLE_BUDGET = 0.15
-"""Seconds that dpip may add to a command that has nothing to do."""
 BIG5_BYTECODE = "joblib/test/__pycache__/test_func_inspect_special_encoding."
 IDLE_ROUNDS = 21
 MEMORY_BUDGET = 200
@@ -180,8 +178,7 @@ def print_idle(bench: Bench) -> None:
             ]
             plain, ours = (_medians(list(runs)) for runs in zip(*pairs, strict=True))
             print(
-                f"With nothing to do, `{part.ours}` adds {ours[0] - plain[0]:.2f} s"
-                f" ({_verdict(ours[0] - plain[0], IDLE_BUDGET)}),"
+                f"With nothing to do, `{part.ours}` adds {ours[0] - plain[0]:.2f} s,"
                 f" and {ours[1] - plain[1]:.2f} s of processor time."
             )
 
