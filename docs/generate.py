@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import dpip
 from dpip import settings
 from dpip.base.errors import DpipError
-from dpip.cli.command_table import COMMANDS
+from dpip.command_table import COMMANDS
 from dpip.features.guard.guarantees import GUARANTEES, Cell, Outcome, Way
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ from tests.programs import ROOT
 
 from dpip.cli import main
 from dpip.cli.arguments import subcommands
-from dpip.cli.command_table import OTHER_NAMES
 from dpip.cli.command_tree import all_parsers, hint_for
 from dpip.cli.commands import pip
+from dpip.command_table import OTHER_NAMES
 
 PIP = pip.LOCAL | pip.REMOTE
 SHARED_WITH_PIP = {"config debug", "config edit", "index versions"}

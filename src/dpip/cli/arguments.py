@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration, parse_size
-from dpip.cli.command_table import COMMANDS
+from dpip.command_table import COMMANDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -11,7 +11,7 @@ import importlib
 from typing import TYPE_CHECKING
 
 from dpip.cli.arguments import Parser, subcommands, subparsers, suggestion
-from dpip.cli.command_table import COMMANDS, OTHER_NAMES, RAW_COMMANDS, WITHOUT_HOME
+from dpip.command_table import COMMANDS, OTHER_NAMES, RAW_COMMANDS, WITHOUT_HOME
 
 if TYPE_CHECKING:
     import argparse

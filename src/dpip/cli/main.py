@@ -16,8 +16,8 @@ import sys
 
 from dpip import __version__
 from dpip.base.system.streams import use_utf8
-from dpip.cli.command_table import COMMANDS, NEED_KEEPER, RAW_COMMANDS, print_cached_result
 from dpip.cli.streams import guarded
+from dpip.command_table import COMMANDS, NEED_KEEPER, RAW_COMMANDS, print_cached_result
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

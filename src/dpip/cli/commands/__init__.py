@@ -1,1 +1,1 @@
-"""The commands, in folders as on the command line. `cli/command_table.py` lists them."""
+"""The commands, in folders as on the command line. `command_table.py` lists them."""

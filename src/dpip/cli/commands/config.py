@@ -11,12 +11,11 @@ import re
 import sys
 from typing import TYPE_CHECKING, Any
 
-from dpip import settings
+from dpip import command_table, settings
 from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, UsageError
 from dpip.base.http.addresses import parse_networks
 from dpip.base.output import OutputFile
-from dpip.cli import command_table
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary

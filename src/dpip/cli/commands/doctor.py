@@ -8,11 +8,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip import settings
+from dpip import command_table, settings
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.pip_config import environment_python
 from dpip.base.system.places import PYTHON
-from dpip.cli import command_table
 from dpip.cli.additions import DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.setup import SetupRecord, port_problem

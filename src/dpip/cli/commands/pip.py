@@ -28,9 +28,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dpip import command_table
 from dpip.base.errors import DpipError, PortTaken, UsageError
 from dpip.base.safe_path import with_safe_path
-from dpip.cli import command_table
 from dpip.home import Home
 
 if TYPE_CHECKING:

@@ -1,6 +1,6 @@
 """`dpip status`: the address and health of the node.
 
-Features add facts and lines of their own, see `cli/command_table.py`.
+Features add facts and lines of their own, see `command_table.py`.
 """
 
 from __future__ import annotations
@@ -9,10 +9,9 @@ import contextlib
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from dpip import settings
+from dpip import command_table, settings
 from dpip.base.errors import DpipError
 from dpip.base.units import format_duration, format_size
-from dpip.cli import command_table
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control

@@ -6,10 +6,9 @@ import time
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from dpip import settings
+from dpip import command_table, settings
 from dpip.base.errors import NotRunning
 from dpip.base.units import counted, format_size
-from dpip.cli import command_table
 from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control

@@ -7,10 +7,9 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from dpip import settings
+from dpip import command_table, settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted
-from dpip.cli import command_table
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary

@@ -19,9 +19,9 @@ from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.features.mirror.verify import verification
 from dpip.features.published import comparison
 from dpip.simple.names import normalize
+from dpip.store import verification
 from dpip.store.home_check import REPAIR_HINT
 
 if TYPE_CHECKING:

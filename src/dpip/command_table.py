@@ -83,7 +83,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "store": ("cli.commands.store", "Free disk space; verify and pin stored files"),
     "store gc": ("cli.commands.store.gc", "Delete unpinned files to free disk space"),
     "store verify": (
-        "features.mirror.verify.command",
+        "cli.commands.store.verify",
         "Check stored packages for damage, and repair them",
     ),
     "store pin": ("cli.commands.store.pin", "Protect files from garbage collection"),

@@ -11,7 +11,6 @@ from tests.simple.fixture_index import wheel
 
 from dpip.cli.main import main
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.features.mirror.verify.verification import verify
 from dpip.ipfs.disk.archives import Archives as Contents
 from dpip.settings import load
 from dpip.simple.model import File, Project
@@ -19,6 +18,7 @@ from dpip.store import scan
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.content_store import opened
+from dpip.store.verification import verify
 
 
 class Home:
