@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.protocols import PageFetcher
-    from dpip.cli.additions import DoctorReport, ToolRun
+    from dpip.cli.additions import DoctorReport
+    from dpip.client.tool_additions import ToolRun
     from dpip.ipc.admin import Admin
     from dpip.ipc.process import RunningNode
     from dpip.ipfs import CID

@@ -14,10 +14,10 @@ from tests.programs import ROOT
 from dpip.cli import main
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers, hint_for
-from dpip.cli.commands import pip
+from dpip.client import pip_commands
 from dpip.command_table import OTHER_NAMES
 
-PIP = pip.LOCAL | pip.REMOTE
+PIP = pip_commands.LOCAL | pip_commands.REMOTE
 SHARED_WITH_PIP = {"config debug", "config edit", "index versions"}
 WORDS = r"dpip((?:\s[a-z][a-z-]*(?![\w.=/:]))+)"
 IN_TEXT = re.compile(rf"(?:(?<![\w`])`|<code>|\$ ){WORDS}")

@@ -28,9 +28,8 @@ from tests.node import surroundings
 from tests.node.in_process import NodeThread
 
 from dpip import settings
-from dpip.cli.commands import pip
 from dpip.cli.main import main
-from dpip.client import control
+from dpip.client import control, pip_commands
 
 Done = subprocess.CompletedProcess[str]
 
@@ -122,7 +121,12 @@ def dpip(*words: str, **environ: str) -> Done:
 
     A command that hands its terminal and signals to pip or another tool gets a process.
     """
-    if words[0] in {"run", *pip.LOCAL, *pip.REMOTE} - {"config", "index", "completion", "help"}:
+    if words[0] in {"run", *pip_commands.LOCAL, *pip_commands.REMOTE} - {
+        "config",
+        "index",
+        "completion",
+        "help",
+    }:
         return dpip_process(*words, **environ)
     assert "PYTHONPATH" not in environ, "only a new process reads it: use `dpip_process`"
     assert threading.current_thread() is threading.main_thread(), "use `dpip_process` in threads"

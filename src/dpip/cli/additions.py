@@ -2,26 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from dpip.client.command_files import ToolCommand
-    from dpip.client.node_link import NodeLink
-    from dpip.settings import Settings
-
-
-class ToolRun(NamedTuple):
-    """A package tool that is about to run through the node."""
-
-    command: ToolCommand
-    settings: Settings
-    link: NodeLink
-    has_rules: bool
-    """Whether the node has routes or any other rules."""
-    direct_indexes: Collection[str]
-    """The URLs of the extra indexes that the tool will reach without the node."""
+from typing import Any, NamedTuple
 
 
 class DoctorReport(NamedTuple):

@@ -145,13 +145,14 @@ def _dispatch(argv: list[str]) -> int:
         return 0
     if argv[0] not in COMMANDS or _is_for_pip(argv):
         from dpip.cli.commands import pip
+        from dpip.client import pip_commands
 
-        if pip.is_command(argv):
+        if pip_commands.is_command(argv):
             return pip.run_raw(argv)
         from dpip.base.errors import UsageError
         from dpip.cli.command_tree import hint_for
 
-        hint = hint_for(argv, pip.LOCAL | pip.REMOTE)
+        hint = hint_for(argv, pip_commands.LOCAL | pip_commands.REMOTE)
         raise UsageError(f"unknown command {argv[0]!r}", hint=hint)
     length = 2 if " ".join(argv[:2]) in COMMANDS else 1
     return _run(" ".join(argv[:length]), argv[length:])

@@ -9,7 +9,7 @@ Arguments are checked for each pip that can be found, and settings for any comma
 
 This is no parser of pip's command line: it does not know which options take a value. So where a
 word can be read in two ways, it takes the one that reports an option. The caller decides what
-follows (`cli/commands/pip.py`).
+follows (`without_node.py`).
 """
 
 from __future__ import annotations

@@ -21,10 +21,10 @@ from tests.waiting import until
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
-from dpip.cli.commands.pip import environment_through_node
 from dpip.cli.main import main
 from dpip.client import control
 from dpip.client.proxy_report import ProxyReport
+from dpip.client.tool_environment import environment_through_node
 from dpip.features.published.comparison import IndexComparison
 from dpip.ipc.relay_protocol import RELAY
 from dpip.simple.model import File

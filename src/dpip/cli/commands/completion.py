@@ -15,8 +15,9 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import TOP_LEVEL, parser_of
-from dpip.cli.commands import pip
+from dpip.client import pip_commands
 from dpip.client.target_environment import target_python
+from dpip.client.without_node import NO_NODE
 
 SCRIPTS = {
     "bash": """\
@@ -78,14 +79,18 @@ def complete(line: str) -> list[str]:
 def _candidates(words: list[str], current: str) -> list[str]:
     is_option = current.startswith("-")
     if words in ([], ["help"]):
-        return ["--help", "--version"] if is_option else [*TOP_LEVEL, *pip.LOCAL, *pip.REMOTE]
+        return (
+            ["--help", "--version"]
+            if is_option
+            else [*TOP_LEVEL, *pip_commands.LOCAL, *pip_commands.REMOTE]
+        )
     if words[0] == "run":
-        return ["--help", pip.NO_NODE] if is_option and len(words) == 1 else []
+        return ["--help", NO_NODE] if is_option and len(words) == 1 else []
     if words[0] not in TOP_LEVEL or words[:2] == ["index", "versions"]:
         if words[0] in {"show", "uninstall"} and not is_option and words[-1] != "-r":
             return _installed()
         if is_option:
-            return [*_from_pip(words, current), pip.NO_NODE]
+            return [*_from_pip(words, current), NO_NODE]
         return _from_pip(words, current) if words == ["cache"] else []
     if words[0] == "config" and words[-1] in {"get", "set", "unset"} and not is_option:
         return list(settings.names())

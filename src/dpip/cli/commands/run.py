@@ -7,6 +7,10 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
+from dpip.client.environment import run
+from dpip.client.target_environment import users_path
+from dpip.client.tool_run import run_through_node
+from dpip.client.without_node import NO_NODE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -30,10 +34,6 @@ examples:
 
 def run_raw(argv: Sequence[str]) -> int:
     """Run a command; returns its exit code. Raises CommandNotFound."""
-    from dpip.cli.commands.pip import NO_NODE, run_through_node
-    from dpip.client.environment import run
-    from dpip.client.target_environment import users_path
-
     if argv[:1] in (["-h"], ["--help"]):
         sys.stdout.write(HELP)
         return 0

@@ -27,7 +27,7 @@ from dpip.ipc.admin import Admin
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from dpip.cli.additions import ToolRun
+    from dpip.client.tool_additions import ToolRun
     from dpip.settings import Settings
 
 

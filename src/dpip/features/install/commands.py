@@ -1,7 +1,7 @@
 """`dpip install` and `dpip download`: the choice between dpip's way and pip's.
 
 It runs where pip would: behind the command's proxy, and inside the steps of the other features
-(`cli/commands/pip.py`). So the node, its rules and its warnings are the same for both ways.
+(`client/tool_run.py`). So the node, its rules and its warnings are the same for both ways.
 
 The cheap questions come first, so that a command for pip waits for little.
 """

@@ -25,8 +25,8 @@ from dpip.base.http.pip_config import environment_python
 from dpip.base.safe_path import with_safe_path
 from dpip.base.system.places import PYTHON
 from dpip.base.system.programs import find_program
-from dpip.cli.commands.pip import environment_through_node
 from dpip.client.proxy_report import ProxyReport
+from dpip.client.tool_environment import environment_through_node
 from dpip.features.prefetch.project_pythons import ENVIRONMENT
 from dpip.features.prefetch.project_tools import install_commands, working_directory
 from dpip.resolver.inputs import ProjectFolder

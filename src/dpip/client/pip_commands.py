@@ -1,0 +1,41 @@
+"""The names of pip's commands, grouped by whether they use an index."""
+
+from __future__ import annotations
+
+import subprocess
+from typing import TYPE_CHECKING
+
+from dpip.base.http.pip_config import PipMissing, environment_python
+from dpip.base.safe_path import with_safe_path
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+LOCAL = frozenset(
+    {"cache", "check", "completion", "config", "debug", "freeze", "hash", "help", "inspect"}
+    | {"show", "uninstall"}
+)
+"""Commands of pip that use no index: no node is started for them."""
+REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
+INSTALLS = frozenset({"download", "install"})
+"""Commands of pip for which the index is asked for each page only once, also by their builds."""
+
+
+def is_command(argv: Sequence[str]) -> bool:
+    """Return whether the environment's pip has the command of these arguments."""
+    name = command_name(argv)
+    if not name or name in LOCAL | REMOTE:
+        return True
+    try:
+        # A newer pip may have more commands.
+        command = with_safe_path(environment_python(), "-m", "pip", "help", "--", name)
+    except PipMissing:
+        return False
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+
+def command_name(argv: Sequence[str]) -> str:
+    """Return pip's command, which may follow options, as in `--quiet install flask`."""
+    if not argv[0].startswith("-"):
+        return argv[0]
+    return next((word for word in argv if word in LOCAL | REMOTE), "")

@@ -1,0 +1,86 @@
+"""Run a package tool through the node, and tell the user afterwards what its proxy has seen."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.client.environment import run
+from dpip.client.failure import failure_reason
+from dpip.client.processes import package_tool
+from dpip.client.proxy_report import ProxyReport
+from dpip.client.tool_environment import environment_through_node
+from dpip.client.tool_settings import (
+    without_cert_option,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+_STOPPED = frozenset({129, 130, 143})
+"""Exit codes after SIGHUP, SIGINT and SIGTERM: nobody waits for the reason of such a failure."""
+
+
+def run_through_node(
+    command: Sequence[str],
+    fallback: str,
+    launch: Callable[[Sequence[str], Mapping[str, str]], int] | None = None,
+) -> int:
+    """Run a command in an environment that uses the node; returns its exit code.
+
+    For `fallback` and errors see `environment_through_node`. If the command fails because of the
+    node, a line with the reason is printed: pip says "no matching distribution" in any case.
+    `launch` runs the command with its variables, in place of `environment.run`.
+    """
+    program = Path(command[0]).stem
+    # pipenv asks through pip, but writes a lock file, which must not get the node's own links. The
+    # node looks for this mark in the User-Agent (`node/relay/host_links.py`).
+    marks = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if program == "pipenv" else {}
+    arguments, variables = command, dict[str, str]()
+    if _is_pip(command) and program != "uv":
+        # With `--cert company.pem`, pip would trust only that file, and so not the proxy. As a
+        # variable, the file can be replaced by one that has both. `uv pip` reads no PIP_CERT.
+        arguments, variables = without_cert_option(command)
+    report, start = ProxyReport(), launch or run
+    with environment_through_node(arguments, fallback, variables, report) as environ:
+        began = time.time()
+        if environ:
+            code = start(arguments, {**environ, **marks})
+        else:
+            # Without the node, the command runs as it was given, with any `--cert`.
+            code = start(command, {**os.environ, **marks})
+    reason = ""
+    if code != 0 and code not in _STOPPED and environ:
+        reason = failure_reason(began)
+    if "--locked" in command or "--frozen" in command:
+        # The note about followed indexes is a warning about the lock file, and uv has written none.
+        report.followed.clear()
+        report.is_locked = code == 0
+    elif _only_installs(command) or (code != 0 and _locks_only_on_success(command)):
+        report.followed.clear()
+    sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
+    return code
+
+
+def _is_pip(command: Sequence[str]) -> bool:
+    """Return whether a command looks like `pip …`, `python -m pip …` or `uv pip …`."""
+    return any(Path(word).stem in {"pip", "pip3"} for word in command[:3])
+
+
+def _only_installs(command: Sequence[str]) -> bool:
+    """Return whether a command is one of pip or `uv pip` that writes down no URLs of files."""
+    is_pip = _is_pip(command) or package_tool(command) == "pip"
+    has_report = any(word.startswith("--report") for word in command)
+    return is_pip and not has_report and not {"install", "sync", "download"}.isdisjoint(command)
+
+
+def _locks_only_on_success(command: Sequence[str]) -> bool:
+    """Return whether a command is `uv add` or `uv lock`, which change nothing if they fail.
+
+    `uv sync` and `uv run` are not among them: they may write the lock file, and fail afterwards.
+    """
+    is_uv = Path(command[0]).stem == "uv"
+    return is_uv and "run" not in command and not {"add", "lock"}.isdisjoint(command)
