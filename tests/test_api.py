@@ -18,8 +18,8 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 
 import dpip
 from dpip import api, settings
+from dpip.__main__ import main
 from dpip.base.system.processes import start_time
-from dpip.cli.main import main
 from dpip.client import control
 from dpip.home import Home
 from dpip.ipc.process import read_record

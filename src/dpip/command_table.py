@@ -1,6 +1,8 @@
 """The table of commands, and of what features add to the commands of the core.
 
 This is the only module of the command line that names features, as `compose.py` is for the node.
+Only `__main__.py` imports it, and passes it to `cli/main.py`. The commands know it by the protocol
+`CommandTable` (`cli/additions.py`), so a new function here needs a line there.
 
 Every command line imports it, `dpip --version` too. So it imports nothing at the top, not even
 `typing`: a command is the name of its module, and each list is in a function that imports its items
@@ -14,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from contextlib import AbstractContextManager
     from pathlib import Path
+    from types import ModuleType
     from typing import Any
 
     from dpip.cache.configured import ConfiguredIndex
@@ -24,8 +27,12 @@ if TYPE_CHECKING:
     from dpip.ipc.process import RunningNode
     from dpip.ipfs import CID
     from dpip.ipfs.disk import Archives
+    from dpip.node.admin.settings import Launch
+    from dpip.node.lifecycle import Node
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.databases import Databases
+    from dpip.store.scan import Report
 
 COMMANDS: dict[str, tuple[str, str]] = {
     "run": ("cli.commands.run", "Run uv, pdm or another tool through the node"),
@@ -99,7 +106,7 @@ RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 """Commands that parse their arguments themselves."""
 
 WITHOUT_HOME: frozenset[str] = frozenset({"run", "resolve", "pack", "completion"})
-"""Commands that lack the option `--home`. All others get it from `command_tree.py`."""
+"""Commands that lack the option `--home`. All others get it from `cli/command_tree.py`."""
 
 NEED_KEEPER: frozenset[str] = frozenset(
     {"index", "ipfs", "mirror", "snapshot", "invite", "peers remove"}
@@ -137,6 +144,23 @@ def print_cached_result(argv: Sequence[str]) -> bool:
     from dpip.features.resolve import command_cache
 
     return command_cache.print_cached(argv[1:])
+
+
+def import_command(name: str) -> ModuleType:
+    """Import and return the module of a command in `COMMANDS`."""
+    from importlib import import_module
+
+    return import_module(f"dpip.{COMMANDS[name][0]}")
+
+
+# `dpip node run`
+
+
+def node_builder() -> Callable[[Settings, Launch], Node]:
+    """Return the function that builds a node with all features."""
+    from dpip.compose import build
+
+    return build
 
 
 # `dpip install`, the other commands of pip, and `dpip run`
@@ -270,3 +294,34 @@ def filtered_upstream(upstream: ConfiguredIndex, home: Path, catalog: Catalog) -
     from dpip.features.mirror.mirrored_pages import MirroredPages
 
     return MirroredPages(upstream, LiveScope(home, catalog), catalog)
+
+
+# `dpip store verify`
+
+
+def on_discarded_archive() -> list[Callable[[Databases, str], None]]:
+    """Return what is called with the SHA-256 of each damaged archive that a repair discards."""
+    from dpip.features.mirror.sync.queue import queue_discarded_archive
+
+    return [queue_discarded_archive]
+
+
+def compare_index(
+    settings: Settings,
+    index: str,
+    names: Sequence[str],
+    *,
+    complete: bool,
+    progress: Callable[[int, int], object],
+) -> tuple[Report, list[str]]:
+    """Compare the projects `names` of a published index, or else all of them, with upstream.
+
+    Returns the report, and lines about the files that the index lacks. With `complete`, these name
+    each file.
+    """
+    import asyncio
+
+    from dpip.features.published.comparison import compare
+
+    report = asyncio.run(compare(settings, index, names, complete=complete, progress=progress))
+    return report, report.describe_missing()

@@ -17,7 +17,7 @@ from tests.ipfs.archive.crafted import HONEST, LYING, Files
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, noise
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 pytestmark = pytest.mark.process
 
@@ -119,7 +119,7 @@ def test_installers_read_an_ambiguous_wheel_themselves(index: FixtureIndex, tmp_
 def test_resolve_refuses_ambiguous_wheels(
     kind: str, index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    done = main.main(["resolve", name_of(kind), "--index-url", index.url])
+    done = main(["resolve", name_of(kind), "--index-url", index.url])
     assert done == (0 if kind in HONEST else 1), capsys.readouterr().err
 
 
@@ -132,7 +132,7 @@ def test_ambiguity_missed_by_range_requests_is_found_after_the_download(
     with FixtureIndex() as index:
         index.add(name_of(kind), made)
         words = ["resolve", name_of(kind), "--index-url", index.url, "--download", str(tmp_path)]
-        done = main.main(words)
+        done = main(words)
     if kind in HONEST:
         [path] = tmp_path.iterdir()
         assert (done, hashlib.sha256(path.read_bytes()).hexdigest()) == (0, made.sha256)

@@ -8,9 +8,9 @@ import pytest
 from tests.timeouts import patient
 
 from dpip import settings
+from dpip.__main__ import main
 from dpip.base.errors import UsageError
 from dpip.base.timeouts import Timeouts
-from dpip.cli.main import main
 
 
 def loaded(text: str) -> Timeouts:

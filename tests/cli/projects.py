@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 
 def project(name: str, *requires: str, more: str = "") -> str:
@@ -51,7 +51,7 @@ class Checkout:
 
     def run(self, command: str, code: int = 0) -> str:
         cache = ["--cache-dir", str(self.folder.parent / "cache")]
-        found = main.main([*command.split(), *cache, "--index-url", self.public.url])
+        found = main([*command.split(), *cache, "--index-url", self.public.url])
         printed, self.stderr = self.capsys.readouterr()
         assert found == code, self.stderr
         return printed

@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 import pytest
 from tests.systems import not_on_windows
 
+from dpip.__main__ import main
 from dpip.base.errors import UsageError
 from dpip.cli import arguments
-from dpip.cli.main import main
 from dpip.resolver import dates
 
 DAY = 86400

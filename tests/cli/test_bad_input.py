@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.resolver.fetch import page_parser
 
 pytestmark = pytest.mark.process
@@ -27,7 +27,7 @@ def index() -> Iterator[FixtureIndex]:
 
 def resolve(index: FixtureIndex, tmp_path: Path, *words: str) -> int:
     places = ["--index-url", index.url, "--cache-dir", str(tmp_path / "cache")]
-    return main.main(["resolve", *words, *places])
+    return main(["resolve", *words, *places])
 
 
 def kept(tmp_path: Path) -> bytes:

@@ -11,9 +11,11 @@ from pathlib import Path
 import pytest
 from tests.programs import ROOT
 
-from dpip.cli import main
+from dpip import command_table
+from dpip.__main__ import main
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers, hint_for
+from dpip.cli.main import usage
 from dpip.client import pip_commands
 from dpip.command_table import OTHER_NAMES
 
@@ -23,7 +25,7 @@ WORDS = r"dpip((?:\s[a-z][a-z-]*(?![\w.=/:]))+)"
 IN_TEXT = re.compile(rf"(?:(?<![\w`])`|<code>|\$ ){WORDS}")
 IN_CODE = re.compile(rf"(?m)(?:^ *|&& |; ){WORDS}")
 
-parsers = functools.cache(all_parsers)
+parsers = functools.cache(lambda: all_parsers(command_table))
 
 
 def exists(words: list[str]) -> bool:
@@ -103,7 +105,7 @@ def test_subcommands_have_one_word_for_one_thing() -> None:
     ],
 )
 def test_an_unknown_command_gets_one_suggestion(typed: str, meant: str) -> None:
-    assert hint_for(typed.split(), PIP) == f"did you mean `dpip {meant}`?"
+    assert hint_for(typed.split(), PIP, command_table) == f"did you mean `dpip {meant}`?"
 
 
 @pytest.mark.parametrize(
@@ -124,7 +126,7 @@ def test_an_unknown_subcommand_or_option_gets_a_suggestion(
     capsys: pytest.CaptureFixture[str], typed: str, meant: str
 ) -> None:
     with pytest.raises(SystemExit):
-        main.main(typed.split())
+        main(typed.split())
     assert f"did you mean `{meant}`?" in capsys.readouterr().err
 
 
@@ -132,7 +134,7 @@ def test_options_may_stand_anywhere(tmp_path: Path, capsys: pytest.CaptureFixtur
     home = ["--home", str(tmp_path)]
 
     def answer(*words: str) -> list[str]:
-        assert main.main([*words, "--json"]) == 0
+        assert main([*words, "--json"]) == 0
         return [ruling["action"] for ruling in json.loads(capsys.readouterr().out)]
 
     assert answer("rules", *home, "allow", "flask==1", "--why", "fix") == ["allow"]
@@ -140,11 +142,11 @@ def test_options_may_stand_anywhere(tmp_path: Path, capsys: pytest.CaptureFixtur
     assert answer("block", "flask", "--undo", *home) == ["unblock"]
     assert answer("rules", *home) == answer("rules", "list", *home) == ["block", "allow"]
     assert len(answer("rules", "--log", "list", *home)) == 4
-    assert main.main(["rules", "--log", *home]) == 0
+    assert main(["rules", "--log", *home]) == 0
     assert not re.search(r"(?m): *$", capsys.readouterr().out)
-    assert main.main(["block", "flask", *home]) == 2
+    assert main(["block", "flask", *home]) == 2
     assert "--why" in capsys.readouterr().err
 
 
 def test_help_fits_a_terminal() -> None:
-    assert max(map(len, main.usage().splitlines())) < 80
+    assert max(map(len, usage(command_table).splitlines())) < 80

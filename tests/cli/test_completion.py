@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from tests import programs
 
+from dpip import command_table
 from dpip.cli.commands.completion import complete
 
 if sys.platform != "win32":
@@ -36,13 +37,13 @@ pytestmark = pytest.mark.process
     ],
 )
 def test_completions_of_a_command_line(line: str, words: list[str]) -> None:
-    assert complete(line) == words
+    assert complete(line, command_table) == words
 
 
 def test_no_code_of_the_folder_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("pip.py").write_text("print('--force-planted')")
-    assert complete("dpip install --force") == ["--force-reinstall"]
+    assert complete("dpip install --force", command_table) == ["--force-reinstall"]
 
 
 @pytest.mark.parametrize(

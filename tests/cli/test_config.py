@@ -7,7 +7,7 @@ import pytest
 from tests.systems import needs_symlinks
 
 from dpip import settings
-from dpip.cli.main import main
+from dpip.__main__ import main
 from dpip.home import Home
 
 

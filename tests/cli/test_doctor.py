@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 
 pytestmark = pytest.mark.process
 

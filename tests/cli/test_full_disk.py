@@ -15,7 +15,7 @@ import pytest
 from tests.resolver.test_builds import source
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 if sys.platform != "win32":
     import resource
@@ -36,7 +36,7 @@ def test_a_place_for_downloads_that_is_a_file(
 ) -> None:
     (tmp_path / "there").write_text("x")
     words = ["resolve", "big", "--index-url", index.url, "--download", str(tmp_path / "there")]
-    assert main.main(words) == 1
+    assert main(words) == 1
     assert f"error: cannot write {tmp_path / 'there'}" in capsys.readouterr().err
 
 
@@ -69,12 +69,12 @@ def test_disk_full_while_unpacking_is_not_blamed_on_the_archive(
 
     index.add("src", source("src", []), wheel("src", "0.9"))
     monkeypatch.setattr(tarfile.TarFile, "extractfile", full)
-    assert main.main(["resolve", "src", "--index-url", index.url]) == 1
+    assert main(["resolve", "src", "--index-url", index.url]) == 1
     assert "error: cannot write /tmp/x: No space left" in capsys.readouterr().err
 
 
 def test_a_missing_file_offline_is_reported(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main.main(["resolve", "big", "--index-url", index.url, "--offline"]) == 1
+    assert main(["resolve", "big", "--index-url", index.url, "--offline"]) == 1
     assert "it is not in the cache, and dpip is offline" in capsys.readouterr().err

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.simple.fixture_index import Archive, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.features.private.packages import PrivatePackages
 from dpip.ipfs.archive.store import LocalArchives
 from dpip.simple.archive_metadata import Distribution
@@ -55,7 +55,7 @@ def test_gc_keeps_private_packages(
         with opened(tmp_path) as archives:
             assert maintain(archives, 10**9).taken == 2
     for flags, removed in ((["--dry-run"], 1), ([], 1), ([], 0)):
-        assert main.main(["store", "gc", "--cache", "--grace", "0", "--json", *flags]) == 0
+        assert main(["store", "gc", "--cache", "--grace", "0", "--json", *flags]) == 0
         assert json.loads(capsys.readouterr().out)["archives"] == removed
     left = [path for path in (tmp_path / "archives" / "whole").rglob("*") if path.is_file()]
     assert [hashlib.sha256(path.read_bytes()).hexdigest() for path in left] == [UPLOADED.sha256]
@@ -70,7 +70,7 @@ def test_gc_deletes_nothing_if_the_list_of_uploads_is_lost(
     store(tmp_path, UPLOADED, "upload")
     Databases(tmp_path).close()
     (tmp_path / "state.db").unlink()
-    assert main.main(["store", "gc", "--cache", "--grace", "0"]) == 3
+    assert main(["store", "gc", "--cache", "--grace", "0"]) == 3
     assert list(tmp_path.rglob(UPLOADED.filename))
 
 
@@ -80,5 +80,5 @@ def test_gc_deletes_old_partial_downloads(tmp_path: Path, monkeypatch: pytest.Mo
     for name in ("old.part", "old.sums", "new.part", "new.sums"):
         (scratch / name).write_bytes(b"data")
     os.utime(scratch / "old.part", (0, 0))
-    assert main.main(["store", "gc", "--grace", "0"]) == 0
+    assert main(["store", "gc", "--grace", "0"]) == 0
     assert {path.name for path in scratch.iterdir()} == {"new.part", "new.sums"}

@@ -6,40 +6,44 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from tests.node.nodes import dpip, node
 
-from dpip import __version__
+from dpip import __version__, command_table
+from dpip.__main__ import main
+from dpip.base.errors import UsageError
 from dpip.base.system.processes import HAS_PROC
-from dpip.cli import main
-from dpip.cli.command_tree import TOP_LEVEL
+from dpip.cli.command_tree import top_level
 from dpip.cli.commands import pip
+from dpip.cli.main import run_command_line
 
 pytestmark = pytest.mark.process
 
 SLOW_MODULES = {"dataclasses", "platformdirs", "sqlite3", "dpip.features.team"}
 LIST_MODULES = """
 import sys
-from dpip.cli.main import main
+from dpip.__main__ import main
 main(sys.argv[1:])
 print(*sys.modules)
 """
 
 
 def test_version(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main.main(["--version"]) == 0
+    assert main(["--version"]) == 0
     assert capsys.readouterr().out == f"dpip {__version__}\n"
 
 
 def test_help_names_every_command(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main.main(["--help"]) == 0
+    assert main(["--help"]) == 0
     out = capsys.readouterr().out
-    assert all(f"\n  {name} " in out for name in TOP_LEVEL)
+    assert all(f"\n  {name} " in out for name in top_level(command_table))
 
 
 def test_help_begins_with_what_people_look_for(capsys: pytest.CaptureFixture[str]) -> None:
-    main.main(["--help"])
+    main(["--help"])
     names = [
         line.split()[0] for line in capsys.readouterr().out.splitlines() if line.startswith("  ")
     ]
@@ -60,7 +64,7 @@ def test_help_begins_with_what_people_look_for(capsys: pytest.CaptureFixture[str
 def test_an_unknown_command_suggests_the_nearest(
     capsys: pytest.CaptureFixture[str], word: str, meant: str
 ) -> None:
-    assert main.main([word]) == 2
+    assert main([word]) == 2
     assert f"`{meant}`" in capsys.readouterr().err
 
 
@@ -80,13 +84,13 @@ def test_an_unknown_command_starts_no_node() -> None:
 def test_malformed_arguments_get_an_error(
     capsys: pytest.CaptureFixture[str], words: list[str], message: str
 ) -> None:
-    assert main.main(words) == 2
+    assert main(words) == 2
     assert capsys.readouterr().err.startswith(f"error: {message}\n")
 
 
 def test_an_unknown_action_suggests_the_nearest(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
-        main.main(["mirror", "snyc"])
+        main(["mirror", "snyc"])
     assert "did you mean `sync`?" in capsys.readouterr().err
 
 
@@ -113,22 +117,22 @@ def test_commands_that_pip_has_too(
 ) -> None:
     given: list[list[str]] = []
 
-    def run_raw(argv: list[str]) -> int:
+    def run_raw(argv: list[str], _table: object) -> int:
         given.append(argv)
         return 0
 
     monkeypatch.setattr(pip, "run_raw", run_raw)
-    monkeypatch.setattr(main, "_run", lambda *_: 0)
-    assert main.main(line.split()) == 0
+    monkeypatch.setattr("dpip.cli.main._run", lambda *_: 0)
+    assert main(line.split()) == 0
     assert given == ([line.split()] if is_for_pip else [])
 
 
 def test_help_of_a_command(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as exit_:
-        main.main(["help", "mirror", "init"])
+        main(["help", "mirror", "init"])
     assert exit_.value.code == 0
     assert "usage: dpip mirror init" in capsys.readouterr().out
-    assert main.main(["run", "--help"]) == 0
+    assert main(["run", "--help"]) == 0
     assert "usage: dpip run" in capsys.readouterr().out
 
 
@@ -137,17 +141,38 @@ def test_every_command_with_data_takes_a_home(
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "usual"))
     other = ["--home", str(tmp_path / "other")]
-    assert main.main(["rules", "route", "set", "acme", "private", *other]) == 0
+    assert main(["rules", "route", "set", "acme", "private", *other]) == 0
     for words, expected in (([], {}), (other, {"acme": "private"})):
-        assert main.main(["rules", "route", "list", "--json", *words]) == 0
+        assert main(["rules", "route", "list", "--json", *words]) == 0
         assert json.loads(capsys.readouterr().out) == expected
-        assert main.main(["private", "list", "--json", *words]) == 0
+        assert main(["private", "list", "--json", *words]) == 0
         assert json.loads(capsys.readouterr().out) == []
+
+
+def test_commands_use_the_table_that_they_are_given(capsys: pytest.CaptureFixture[str]) -> None:
+    def refuse(_settings: object) -> None:
+        raise UsageError("refused by this table")
+
+    table: Any = SimpleNamespace(**vars(command_table))
+    table.setting_checks = lambda _name: [refuse]
+    assert run_command_line(["config", "set", "port", "5000"], table) == 2
+    assert "refused by this table" in capsys.readouterr().err
+
+
+def test_the_commands_of_the_core_load_without_the_table_and_the_features() -> None:
+    modules = {name: module for name, (module, _) in command_table.COMMANDS.items()}
+    of_core = {module for module in modules.values() if module.startswith("cli.")}
+    assert modules["store verify"] in of_core
+    lines = ["import sys"]
+    for forbidden in ("command_table", "compose", "features"):
+        lines.append(f"sys.modules['dpip.{forbidden}'] = None")
+    lines += [f"import dpip.{module}" for module in ("cli.main", "cli.commands.pip", *of_core)]
+    subprocess.run([sys.executable, "-c", "\n".join(lines)], check=True)
 
 
 def test_the_command_line_imports_nothing_heavy() -> None:
     code = (
-        "import sys; from dpip.cli import main; main.main(['--version']); "
+        "import sys; from dpip.__main__ import main; main(['--version']); "
         "bad = {'rich','asyncio','aiohttp','http.client','urllib3','msgspec','sqlite3',"
         "'argparse','packaging','tomllib','platformdirs'} & set(sys.modules); "
         "sys.exit(repr(sorted(bad)) if bad else 0)"

@@ -14,7 +14,7 @@ from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
 from tests.ipfs.disk.conftest import path_of
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 from dpip.cli.output import Progress
 from dpip.ipfs.disk.archives import Archive
 from dpip.simple.model import File, Project

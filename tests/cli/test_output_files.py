@@ -15,7 +15,7 @@ from tests.base.test_output import names, root_only
 from tests.node.nodes import dpip, dpip_process
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 pytestmark = pytest.mark.process
 
@@ -29,7 +29,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
 
 
 def resolve(index: FixtureIndex, output: Path) -> int:
-    return main.main(["resolve", "app", "--index-url", index.url, "-o", str(output)])
+    return main(["resolve", "app", "--index-url", index.url, "-o", str(output)])
 
 
 def test_a_resolve_keeps_links_and_modes_also_when_it_is_stored(
@@ -99,7 +99,7 @@ def test_pack_adds_only_the_execute_permission(index: FixtureIndex, tmp_path: Pa
         for before, after in ((0o640, 0o750), (0o600, 0o700)):
             packed.write_text("old")
             packed.chmod(before)
-            assert main.main(words) == 0
+            assert main(words) == 0
             assert stat.S_IMODE(packed.stat().st_mode) == after
 
 
@@ -110,7 +110,7 @@ def test_an_unwritable_output_is_reported_before_any_request(
     with index:
         for place in (tmp_path, tmp_path / "absent" / "out"):
             words = [command, "app", "--index-url", index.url, "-o", str(place)]
-            assert main.main(words) == 2
+            assert main(words) == 2
             assert capsys.readouterr().err.startswith(f"error: cannot write {place}: ")
     assert not [seen for seen in index.requests if "app" in seen.path]
 

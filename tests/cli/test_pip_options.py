@@ -12,7 +12,8 @@ import pytest
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip.cli import arguments, main
+from dpip.__main__ import main
+from dpip.cli import arguments
 from dpip.features.resolve import commands as resolve
 
 pytestmark = pytest.mark.process
@@ -82,7 +83,7 @@ def test_preferences_and_dependencies(
     index.add("lib", wheel("lib", "1.0"))
 
     def run(*words: str) -> str:
-        assert main.main(["resolve", *words, "--no-annotate", "--index-url", index.url]) == 0
+        assert main(["resolve", *words, "--no-annotate", "--index-url", index.url]) == 0
         return capsys.readouterr().out
 
     with index:
@@ -94,7 +95,7 @@ def test_preferences_and_dependencies(
         assert run("app", "--only-deps") == "lib==1.0\n"
         Path("in.txt").write_text(f"lib --hash=sha256:{index.projects['lib'][0].sha256}\n")
         assert run("-r", "in.txt", "--require-hashes") == "lib==1.0\n"
-        assert main.main(["resolve", "lib", "--require-hashes", "--index-url", index.url]) == 1
+        assert main(["resolve", "lib", "--require-hashes", "--index-url", index.url]) == 1
 
 
 BACKEND = """
@@ -127,7 +128,7 @@ def test_builds_follow_the_options(
 
     def run(*words: str) -> str:
         words = ("-r", "mine/pyproject.toml", "--no-annotate", *words)
-        assert main.main(["resolve", *words, "--index-url", index.url]) == 0
+        assert main(["resolve", *words, "--index-url", index.url]) == 0
         return capsys.readouterr().out
 
     with index:
@@ -137,7 +138,7 @@ def test_builds_follow_the_options(
         assert run() == "lib==3.0\n"
         requests = index.count("/simple/tool")
         command = ["resolve", "-r", "mine/pyproject.toml", "--no-build-isolation"]
-        assert main.main([*command, "--index-url", index.url]) == 1
+        assert main([*command, "--index-url", index.url]) == 1
         assert "No module named 'tool'" in capsys.readouterr().err
         assert index.count("/simple/tool") == requests
 
@@ -148,16 +149,16 @@ def test_proxy_and_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     with PublicIndex(folder=tmp_path) as public:
         public.add("demo", wheel("demo", "1.0"))
         words += ["--proxy", public.origin]
-        assert main.main(words) != 0
-        assert main.main([*words, "--cert", str(tmp_path / "missing.pem")]) == 2
-        assert main.main([*words, "--cert", str(tmp_path / "trusted.pem")]) == 0
+        assert main(words) != 0
+        assert main([*words, "--cert", str(tmp_path / "missing.pem")]) == 2
+        assert main([*words, "--cert", str(tmp_path / "trusted.pem")]) == 0
 
 
 def test_progress_and_details(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> None:
     index.add("demo", wheel("demo", "1.0"))
 
     def errors(*words: str) -> str:
-        assert main.main(["resolve", "-i", index.url, "demo", *words]) == 0
+        assert main(["resolve", "-i", index.url, "demo", *words]) == 0
         printed = capsys.readouterr()
         assert "demo==1.0" in printed.out
         return printed.err

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 
 
 def test_rows_are_set_listed_and_removed(capsys: pytest.CaptureFixture[str]) -> None:

@@ -16,9 +16,9 @@ from tests.contract.make_home import fetch
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
+from dpip.__main__ import main
 from dpip.base.units import format_duration
 from dpip.cli import output
-from dpip.cli.main import main
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import guarded
 from dpip.cli.terminal import ProgressLine

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
 
 
 def pins(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *words: str) -> dict[str, str]:
-    assert main.main(["resolve", "--index-url", index.url, *words]) == 0, capsys.readouterr().err
+    assert main(["resolve", "--index-url", index.url, *words]) == 0, capsys.readouterr().err
     lines = [line.split()[0] for line in capsys.readouterr().out.splitlines() if "==" in line]
     return dict(line.split("==") for line in lines)
 
@@ -39,10 +39,8 @@ def test_dependency_groups(
         assert pins(index, capsys, "--group", "sub/pyproject.toml:one") == {"lib": "1.0"}
         (tmp_path / "pyproject.toml").write_text(text.replace('"lib"', '"lib<1.5"'))
         assert pins(index, capsys, "--group=two") == {"app": "1.0", "lib": "1.0"}
-        assert main.main(["resolve", "--index-url", index.url, "--group", "three"]) == 2
-        assert (
-            main.main(["resolve", "--index-url", index.url, "--group", "no/pyproject.toml:a"]) == 2
-        )
+        assert main(["resolve", "--index-url", index.url, "--group", "three"]) == 2
+        assert main(["resolve", "--index-url", index.url, "--group", "no/pyproject.toml:a"]) == 2
     assert "cannot read no/pyproject.toml" in capsys.readouterr().err
 
 
@@ -55,7 +53,7 @@ def test_requirements_from_scripts(
     with index:
         assert pins(index, capsys, *words) == {"app": "1.0", "lib": "1.5"}
         (tmp_path / "run.py").write_text(block.format("3.99"))
-        assert main.main(["resolve", "--index-url", index.url, *words]) == 2
+        assert main(["resolve", "--index-url", index.url, *words]) == 2
         assert "run.py needs Python >=3.99" in capsys.readouterr().err
         assert pins(index, capsys, *words, "--python-version", "3.99") == {
             "app": "1.0",
@@ -72,7 +70,7 @@ def test_pre_releases_by_name(index: FixtureIndex, capsys: pytest.CaptureFixture
             "lib": "2.0b1",
         }
         words = ["resolve", "--index-url", index.url, "lib>1.5", "--only-final", ":all:"]
-        assert main.main(words) == 1
+        assert main(words) == 1
     said = capsys.readouterr().err
     assert "lib 2.0b1 is a pre-release (--only-final)" in said
     assert "hint: allow pre-releases of lib" in said
@@ -87,7 +85,7 @@ def test_hashes_for_everything_or_nothing(
     with index:
         assert pins(index, capsys, "-r", "r.txt") == {"app": "1.0", "lib": "1.0"}
         (tmp_path / "r.txt").write_text(pinned)
-        assert main.main(["resolve", "--index-url", index.url, "-r", "r.txt", "--json"]) == 1
+        assert main(["resolve", "--index-url", index.url, "-r", "r.txt", "--json"]) == 1
     told = json.loads(capsys.readouterr().out)
     assert "no file of lib" in json.dumps(told)
 

@@ -127,7 +127,7 @@ def test_the_proxy_runs_if_the_home_cannot_be_written(tmp_path: Path) -> None:
 def test_dpip_itself_is_outside_of_the_proxy(tmp_path: Path) -> None:
     environ = {**os.environ, "HTTPS_PROXY": "http://p.invalid"}
     code = (
-        "import os, dpip.cli.main as m; m.main(['--version']);"
+        "import os, dpip.__main__ as m; m.main(['--version']);"
         "print(os.environ.get('HTTPS_PROXY'), os.environ.get('SSL_CERT_FILE'))"
     )
     with through_node(new_proxy(), tmp_path / "tools", environ) as changed:

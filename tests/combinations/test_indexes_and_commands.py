@@ -25,7 +25,7 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip import settings
-from dpip.cli.main import main
+from dpip.__main__ import main
 from dpip.client import control
 from dpip.features.published import ipfs_content
 from dpip.ipc.process import read_record

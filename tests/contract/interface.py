@@ -22,7 +22,7 @@ from tests.features.peers.processes import rid
 from tests.node.nodes import node
 
 import dpip
-from dpip import settings
+from dpip import command_table, settings
 from dpip.base.errors import DpipError
 from dpip.cli.command_tree import all_parsers
 from dpip.store.backup import restore
@@ -86,7 +86,7 @@ def options() -> dict[str, list[str]]:
     """Return the options of each command and sub-command."""
     return {
         name: sorted(each for action in parser._actions for each in action.option_strings)
-        for name, parser in all_parsers().items()
+        for name, parser in all_parsers(command_table).items()
     }
 
 

@@ -19,6 +19,7 @@ from tests.features.peers.processes import page, rid
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import wheel
 
+from dpip import command_table
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers
 from dpip.features.guard.store import RulingLog
@@ -133,7 +134,7 @@ def older_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def test_every_command_is_tried() -> None:
     tried = [*REFUSED, *WITHOUT_DATABASES, *NOT_RUN]
-    names = [name for name, parser in all_parsers().items() if not subcommands(parser)]
+    names = [name for name, parser in all_parsers(command_table).items() if not subcommands(parser)]
     assert [n for n in names if not any(f"{each} ".startswith(f"{n} ") for each in tried)] == []
 
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from tests.node import surroundings
 
-from dpip import settings
+from dpip import command_table, settings
 from dpip.cli.command_tree import parser_of
 from dpip.cli.commands.node.process import settings_in
 from dpip.compose import build
@@ -67,7 +67,7 @@ class NodeThread:
         self._busy: set[asyncio.Future[Any]] = set()
         """The requests that are being answered, and the tasks that requests have started."""
         self._ready, self._ended = Future[str](), Future[None]()
-        flags = settings_in(parser_of("node", list(words)).parse_args(words))
+        flags = settings_in(parser_of("node", command_table, list(words)).parse_args(words))
         threading.Thread(target=self._run, args=(flags, environ), name="node", daemon=True).start()
         self.url = self._ready.result()
 

@@ -28,7 +28,7 @@ from tests.node import surroundings
 from tests.node.in_process import NodeThread
 
 from dpip import settings
-from dpip.cli.main import main
+from dpip.__main__ import main
 from dpip.client import control, pip_commands
 
 Done = subprocess.CompletedProcess[str]

@@ -19,8 +19,8 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
+from dpip.__main__ import main
 from dpip.base.errors import DpipError, NotRunning
-from dpip.cli.main import main
 from dpip.client import changes, control
 from dpip.features.private.changes import add_token
 from dpip.ipc import admin as client

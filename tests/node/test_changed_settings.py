@@ -13,8 +13,8 @@ from tests.node.nodes import node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip import settings
+from dpip.__main__ import main
 from dpip.base.errors import NotRunning
-from dpip.cli.main import main
 from dpip.client import control
 
 pytestmark = pytest.mark.process

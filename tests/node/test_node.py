@@ -195,7 +195,7 @@ def test_a_full_disk_is_reported_and_no_partial_file_served(tmp_path: Path) -> N
     archive = wheel("demo", "1.0", size=3_000_000)
     code = (
         "import resource, sys; resource.setrlimit(resource.RLIMIT_FSIZE, (2_000_000, 2_000_000));"
-        "from dpip.cli.main import main; sys.exit(main(sys.argv[1:]))"
+        "from dpip.__main__ import main; sys.exit(main(sys.argv[1:]))"
     )
     with FixtureIndex() as index:
         index.add("demo", archive)

@@ -23,7 +23,7 @@ from tests.resolver.random_scenarios import Scenario, scenario
 from tests.resolver.scenario_index import ScenarioIndex
 from tests.resolver.validity import Judge, environment, tags_of
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
@@ -66,7 +66,7 @@ class Both:
         out = self.room / "out.txt"
         early = ["--pre"] if asked["resolver_options"].get("prereleases") else []
         words = ["resolve", "-q", "--no-cache", *self.words(asked), *early, "-o", str(out)]
-        code = main.main([*words, "-r", str(self.room / "r.in")])
+        code = main([*words, "-r", str(self.room / "r.in")])
         assert code in {0, 1}
         return None if code else pins(out.read_text())
 

@@ -19,7 +19,7 @@ import pytest
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.installer import wheel_install
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.metadata import sdist as sources
@@ -70,7 +70,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIn
 
 
 def resolve(index: FixtureIndex, *words: str) -> int:
-    return main.main(["resolve", "--index-url", index.url, *words])
+    return main(["resolve", "--index-url", index.url, *words])
 
 
 def test_build_that_requires_itself(

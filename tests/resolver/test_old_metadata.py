@@ -12,7 +12,7 @@ from tests import programs
 from tests.resolver.indexes import LINUX
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.metadata import records
 from dpip.resolver.metadata.core_metadata import CoreMetadata
@@ -73,14 +73,14 @@ def test_malformed_requirement_does_not_discredit_metadata_files(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
     words = ["resolve", "--index-url", index.url]
-    assert main.main([*words, "old0"]) == 0
+    assert main([*words, "old0"]) == 0
     warning = "old0 1.0 has an invalid requirement, so pip rejects it: 'lib (>=5.1.*)'"
     assert warning in capsys.readouterr().err
-    assert main.main([*words, f"old{len(REPAIRED)}"]) == 1
+    assert main([*words, f"old{len(REPAIRED)}"]) == 1
     said = capsys.readouterr().err
     assert f"old{len(REPAIRED)}-1.0-py3-none-any.whl" in said
     assert "'lib (>=5.1.x)'" in said
-    assert main.main([*words, "old1"]) == 0
+    assert main([*words, "old1"]) == 0
     assert all(not seen.path.endswith(".whl") for seen in index.requests)
 
 
@@ -95,7 +95,7 @@ def test_the_same_lines_are_read_as_by_uv(index: FixtureIndex, tmp_path: Path) -
         )
         out = tmp_path / f"{number}.txt"
         words = ["resolve", "-q", "--no-annotate", "--index-url", index.url, "-o", str(out)]
-        assert main.main([*words, f"old{number}"]) == (0 if theirs.returncode == 0 else 1), line
+        assert main([*words, f"old{number}"]) == (0 if theirs.returncode == 0 else 1), line
         if theirs.returncode == 0:
             assert pins(out.read_text()) == pins(theirs.stdout), line
 

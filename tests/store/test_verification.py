@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.simple.fixture_index import wheel
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.ipfs.disk.archives import Archives as Contents
 from dpip.settings import load
@@ -109,7 +109,7 @@ def test_repair_queues_the_project_of_a_mirror(home: Home) -> None:
     (home.settings.home / "mirror.toml").write_text("[mirror]\n")
     sha256 = home.store("thing")
     home.path(sha256).write_bytes(b"rot")
-    assert [one.repaired for one in home.verify(repair=True).findings] == [True]
+    assert main(["store", "verify", "--repair", "--home", str(home.settings.home)]) == 0
     assert home.catalog.archive(sha256) is None
     assert [one.name for one in SyncQueue(home.catalog).due(time.time(), 9)] == ["thing"]
     assert not home.verify().findings

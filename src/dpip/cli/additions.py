@@ -2,7 +2,26 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+
+from dpip.client.tool_additions import ToolAdditions
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from pathlib import Path
+    from types import ModuleType
+
+    from dpip.cache.configured import ConfiguredIndex
+    from dpip.cache.protocols import PageFetcher
+    from dpip.ipc.admin import Admin
+    from dpip.ipfs import CID
+    from dpip.ipfs.disk import Archives
+    from dpip.node.admin.settings import Launch
+    from dpip.node.lifecycle import Node
+    from dpip.settings import Settings
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.databases import Databases
+    from dpip.store.scan import Report
 
 
 class DoctorReport(NamedTuple):
@@ -13,3 +32,47 @@ class DoctorReport(NamedTuple):
     lines: list[str]
     failed: bool = False
     """Whether the command exits with 1."""
+
+
+class CommandTable(ToolAdditions, Protocol):
+    """The module `command_table.py`, in which each of these names is documented.
+
+    That module imports the features, and they import `cli/`. So commands do not import it, but get
+    it as `args.command_table`. mypy compares it with this protocol in `__main__.py`.
+    """
+
+    COMMANDS: dict[str, tuple[str, str]]
+    RAW_COMMANDS: frozenset[str]
+    WITHOUT_HOME: frozenset[str]
+    NEED_KEEPER: frozenset[str]
+    OTHER_NAMES: dict[str, str]
+
+    def print_cached_result(self, argv: Sequence[str]) -> bool: ...
+    def import_command(self, name: str) -> ModuleType: ...
+    def node_builder(self) -> Callable[[Settings, Launch], Node]: ...
+    def run_install(
+        self, command: Sequence[str], environ: Mapping[str, str], *, use_pip: bool
+    ) -> int: ...
+    def status_questions(self) -> list[Callable[[Admin], dict[str, Any]]]: ...
+    def status_of_rules(self) -> list[Callable[[dict[str, Any]], list[str]]]: ...
+    def status_of_transfers(self) -> list[Callable[[dict[str, Any], Settings], list[str]]]: ...
+    def doctor_of_home(self) -> list[Callable[[Settings], DoctorReport]]: ...
+    def doctor_of_folder(self) -> list[Callable[[Settings], DoctorReport]]: ...
+    def setting_checks(self, name: str) -> list[Callable[[Settings], None]]: ...
+    def after_store_change(self) -> list[Callable[[Settings, str], None]]: ...
+    def root_at_address(
+        self, settings: Settings, archives: Archives, address: str, *, fetch: bool
+    ) -> CID: ...
+    def filtered_upstream(
+        self, upstream: ConfiguredIndex, home: Path, catalog: Catalog
+    ) -> PageFetcher: ...
+    def on_discarded_archive(self) -> list[Callable[[Databases, str], None]]: ...
+    def compare_index(
+        self,
+        settings: Settings,
+        index: str,
+        names: Sequence[str],
+        *,
+        complete: bool,
+        progress: Callable[[int, int], object],
+    ) -> tuple[Report, list[str]]: ...

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration, parse_size
-from dpip.command_table import COMMANDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
+
+    from dpip.cli.additions import CommandTable
 
 PACKAGE_HELP = "A project, releases or a file: NAME, NAME==VERSION, 'NAME>=A,<B' or SHA256"
 
@@ -46,13 +47,16 @@ class Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Print the usage and the error, and exit with 2."""
         meant = ""
-        if found := _INVALID_CHOICE.search(message):
-            word, choices = found[1], re.findall(r"[\w:.-]+", found[2])
-            meant = _instead_of(word, choices) if subparsers(self) else suggestion(word, choices)
-        elif found := _UNKNOWN_OPTION.match(message):
+        if match := _INVALID_CHOICE.search(message):
+            word, choices = match[1], re.findall(r"[\w:.-]+", match[2])
+            if subparsers(self):
+                meant = _instead_of(word, choices, self.get_default("command_table"))
+            else:
+                meant = suggestion(word, choices)
+        elif match := _UNKNOWN_OPTION.match(message):
             options = [name for action in self._actions for name in action.option_strings]
-            longer = [name for name in options if name.startswith(found[1])]
-            meant = suggestion(found[1], longer or options)
+            longer = [name for name in options if name.startswith(match[1])]
+            meant = suggestion(match[1], longer or options)
         super().error(f"{message}\nhint: {meant}" if meant else message)
 
 
@@ -82,11 +86,11 @@ def suggestion(word: str, known: Iterable[str], prefix: str = "") -> str:
     return f"did you mean `{prefix}{nearest[0]}`?" if nearest else ""
 
 
-def _instead_of(word: str, choices: list[str]) -> str:
+def _instead_of(word: str, choices: list[str], table: CommandTable) -> str:
     """Return a hint for a subcommand that is none of the choices; empty if there is none."""
     if _SYNONYMS.get(word) in choices:
         return f"did you mean `{_SYNONYMS[word]}`?"
-    for name in COMMANDS:
+    for name in table.COMMANDS:
         if name.rpartition(" ")[2] == word:
             return f"did you mean `dpip {name}`?"
     return suggestion(word, choices)

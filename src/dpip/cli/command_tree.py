@@ -1,56 +1,61 @@
 """The tree of commands: its parsers, and the command that a wrong word was meant to be.
 
-Each module in `COMMANDS` has `add_arguments(parser)` and `run(args) -> int`, where `args.words` are
-the arguments as they were given; those in `RAW_COMMANDS` have `run_raw(argv) -> int` instead. A
-subcommand with a module of its own is imported only if it is used.
+Each module in the table of commands has `add_arguments(parser)` and `run(args) -> int`. Besides the
+options, `args.words` has the arguments as they were given, and `args.command_table` the table. The
+modules of `RAW_COMMANDS` have `run_raw(argv, command_table) -> int` instead. A subcommand with a
+module of its own is imported only if it is used.
 """
 
 from __future__ import annotations
 
-import importlib
 from typing import TYPE_CHECKING
 
 from dpip.cli.arguments import Parser, subcommands, subparsers, suggestion
-from dpip.command_table import COMMANDS, OTHER_NAMES, RAW_COMMANDS, WITHOUT_HOME
 
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator, Sequence
 
-TOP_LEVEL = tuple(name for name in COMMANDS if " " not in name)
+    from dpip.cli.additions import CommandTable
 
 
-def parser_of(name: str, words: Sequence[str] | None = None) -> Parser:
+def top_level(table: CommandTable) -> list[str]:
+    """Return the commands that are a single word: "store", but not "store gc"."""
+    return [name for name in table.COMMANDS if " " not in name]
+
+
+def parser_of(name: str, table: CommandTable, words: Sequence[str] | None = None) -> Parser:
     """Return the parser of a command in `COMMANDS`. What it parses has the function to `run`.
 
     With `words`, it knows the options of only those subcommands that these arguments can name.
     """
-    parser = Parser(prog=f"dpip {name}", description=COMMANDS[name][1])
-    if name not in RAW_COMMANDS:
-        _declare(parser, name)
-    for child, (_, summary) in COMMANDS.items():
+    parser = Parser(prog=f"dpip {name}", description=table.COMMANDS[name][1])
+    if name not in table.RAW_COMMANDS:
+        _declare(parser, name, table)
+    for child, (_, summary) in table.COMMANDS.items():
         parent, _, word = child.rpartition(" ")
         if parent == name and (actions := subparsers(parser)):
             added = actions.add_parser(word, help=summary)
             if words is None or word in words:
-                _declare(added, child)
-    if name not in WITHOUT_HOME:
-        for _, each in _walk(name, parser):
-            # The settings take it from the environment, where `main` puts it.
+                _declare(added, child, table)
+    for _, each in _walk(name, parser):
+        each.set_defaults(command_table=table)
+        if name not in table.WITHOUT_HOME:
+            # The settings take it from the environment, where `main.py` puts it.
             text = "Directory with dpip's data (default: $DPIP_HOME)"
             each.add_argument("--home", metavar="DIR", help=text)
     return parser
 
 
-def _declare(parser: argparse.ArgumentParser, name: str) -> None:
-    module = importlib.import_module(f"dpip.{COMMANDS[name][0]}")
+def _declare(parser: argparse.ArgumentParser, name: str, table: CommandTable) -> None:
+    module = table.import_command(name)
     module.add_arguments(parser)
     parser.set_defaults(run=getattr(module, "run", None))  # `store` has only subcommands
 
 
-def all_parsers() -> dict[str, argparse.ArgumentParser]:
+def all_parsers(table: CommandTable) -> dict[str, argparse.ArgumentParser]:
     """Return every command, such as "rules route set", with its parser. Imports all of them."""
-    return dict(pair for name in TOP_LEVEL for pair in _walk(name, parser_of(name)))
+    return dict(pair for name in top_level(table) for pair in _walk(name, parser_of(name, table)))
 
 
 def _walk(
@@ -61,16 +66,18 @@ def _walk(
         yield from _walk(f"{name} {word}", child)
 
 
-def hint_for(words: Sequence[str], pip_commands: frozenset[str]) -> str:
+def hint_for(words: Sequence[str], pip_commands: frozenset[str], table: CommandTable) -> str:
     """Return a hint for an unknown command: `dpip mirror` for `mirrr`, `dpip store gc` for `gc`."""
     for typed in (" ".join(words[:2]), words[0]):
-        if typed in OTHER_NAMES:
-            return f"did you mean `dpip {OTHER_NAMES[typed]}`?"
-    names = list(all_parsers())
+        if typed in table.OTHER_NAMES:
+            return f"did you mean `dpip {table.OTHER_NAMES[typed]}`?"
+    names = list(all_parsers(table))
     for typed in (" ".join(words[:2]), words[0]):
-        found = [name for name in names if name.endswith(f" {typed}")]
+        matches = [name for name in names if name.endswith(f" {typed}")]
         # `ipfs` repeats many words, with the meaning that they have in Kubo.
-        found = [name for name in found if not name.startswith("ipfs ")] or found
-        if found:
-            return f"did you mean {' or '.join(f'`dpip {name}`' for name in found)}?"
-    return suggestion(words[0], pip_commands.union(TOP_LEVEL), "dpip ") or "see `dpip --help`"
+        matches = [name for name in matches if not name.startswith("ipfs ")] or matches
+        if matches:
+            return f"did you mean {' or '.join(f'`dpip {name}`' for name in matches)}?"
+    return (
+        suggestion(words[0], pip_commands.union(top_level(table)), "dpip ") or "see `dpip --help`"
+    )

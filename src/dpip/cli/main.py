@@ -4,8 +4,8 @@
 answered before (`command_cache.py`). So this module imports only cheap parts of the standard
 library, not even `typing`, and a command's module only when it is used.
 
-dpip's commands are in `command_table.py`. pip's commands, such as `dpip install flask`, are passed
-to the environment's own pip.
+dpip's commands are in `command_table.py`, which `__main__.py` passes in as `table`. pip's commands,
+such as `dpip install flask`, are passed to the environment's own pip.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ import sys
 from dpip import __version__
 from dpip.base.system.streams import use_utf8
 from dpip.cli.streams import guarded
-from dpip.command_table import COMMANDS, NEED_KEEPER, RAW_COMMANDS, print_cached_result
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,6 +24,7 @@ if TYPE_CHECKING:
     from typing import NoReturn
 
     from dpip.base.errors import DpipError
+    from dpip.cli.additions import CommandTable
 
 _RUN_USERS_CODE = frozenset({"run", "install", "download", "wheel", "lock"})
 """Commands that run programs or builds for the user, which get PATH as it is."""
@@ -47,21 +47,21 @@ _EXAMPLES = {
 }
 
 
-def entry() -> NoReturn:
+def run_and_exit(table: CommandTable) -> NoReturn:
     """Run the command line of this process and exit with its code."""
     use_utf8()
     if sys.argv[1:2] in (["resolve"], ["run"], ["install"], ["download"]):
         # They make many objects and little garbage.
         gc.set_threshold(100_000)
-        _exit_at_once(_main_on_terminals())
-    sys.exit(_main_on_terminals())
+        _exit_at_once(_main_on_terminals(table))
+    sys.exit(_main_on_terminals(table))
 
 
-def _main_on_terminals() -> int:
+def _main_on_terminals(table: CommandTable) -> int:
     streams = sys.stdout, sys.stderr
     sys.stdout, sys.stderr = map(guarded, streams)
     try:
-        return main(sys.argv[1:])
+        return run_command_line(sys.argv[1:], table)
     finally:
         sys.stdout, sys.stderr = streams  # Python colours tracebacks by itself
 
@@ -76,14 +76,14 @@ def _exit_at_once(code: int) -> NoReturn:
     os._exit(code)
 
 
-def main(argv: Sequence[str]) -> int:
+def run_command_line(argv: Sequence[str], table: CommandTable) -> int:
     """Run one command line and return its exit code. Errors are printed without a traceback."""
     if "DPIP_OUTSIDE" in os.environ:
         _leave_proxy()
     if _RUN_USERS_CODE.isdisjoint(argv if argv and argv[0].startswith("-") else argv[:1]):
         _drop_relative_path()
     try:
-        return _dispatch(list(argv))
+        return _dispatch(list(argv), table)
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:
@@ -132,30 +132,30 @@ def _drop_relative_path() -> None:
         os.environ["PATH"] = os.pathsep.join(filter(os.path.isabs, entries)) or os.defpath
 
 
-def _dispatch(argv: list[str]) -> int:
+def _dispatch(argv: list[str], table: CommandTable) -> int:
     if argv[:1] == ["help"] and len(argv) > 1:
         argv = [*argv[1:], "--help"]
     if not argv or argv[0] in {"-h", "--help", "help"}:
-        sys.stdout.write(usage())
+        sys.stdout.write(usage(table))
         return 0
     if argv[0] in {"-V", "--version"}:
         sys.stdout.write(f"dpip {__version__}\n")
         return 0
-    if print_cached_result(argv):
+    if table.print_cached_result(argv):
         return 0
-    if argv[0] not in COMMANDS or _is_for_pip(argv):
+    if argv[0] not in table.COMMANDS or _is_for_pip(argv):
         from dpip.cli.commands import pip
         from dpip.client import pip_commands
 
         if pip_commands.is_command(argv):
-            return pip.run_raw(argv)
+            return pip.run_raw(argv, table)
         from dpip.base.errors import UsageError
         from dpip.cli.command_tree import hint_for
 
-        hint = hint_for(argv, pip_commands.LOCAL | pip_commands.REMOTE)
+        hint = hint_for(argv, pip_commands.LOCAL | pip_commands.REMOTE, table)
         raise UsageError(f"unknown command {argv[0]!r}", hint=hint)
-    length = 2 if " ".join(argv[:2]) in COMMANDS else 1
-    return _run(" ".join(argv[:length]), argv[length:])
+    length = 2 if " ".join(argv[:2]) in table.COMMANDS else 1
+    return _run(" ".join(argv[:length]), argv[length:], table)
 
 
 def _is_for_pip(argv: list[str]) -> bool:
@@ -180,15 +180,13 @@ def _is_for_pip(argv: list[str]) -> bool:
     )
 
 
-def _run(name: str, argv: list[str]) -> int:
-    if name in RAW_COMMANDS:
-        import importlib
-
-        return int(importlib.import_module(f"dpip.{COMMANDS[name][0]}").run_raw(argv))
+def _run(name: str, argv: list[str], table: CommandTable) -> int:
+    if name in table.RAW_COMMANDS:
+        return int(table.import_command(name).run_raw(argv, table))
     from dpip.cli.arguments import subcommands
     from dpip.cli.command_tree import parser_of
 
-    parser = parser_of(name, argv)
+    parser = parser_of(name, table, argv)
     # Like pip, allow options between arguments: `dpip resolve flask -o FILE django`.
     parse = parser.parse_args if subcommands(parser) else parser.parse_intermixed_args
     args = parse(argv)
@@ -198,7 +196,7 @@ def _run(name: str, argv: list[str]) -> int:
         # For all that reads settings, also in child processes.
         os.environ["DPIP_HOME"] = str(home)
     try:
-        for command in NEED_KEEPER & {name, f"{name} {getattr(args, 'action', '')}"}:
+        for command in table.NEED_KEEPER & {name, f"{name} {getattr(args, 'action', '')}"}:
             from dpip.home import Home
             from dpip.settings import find_home
 
@@ -211,9 +209,9 @@ def _run(name: str, argv: list[str]) -> int:
             del os.environ["DPIP_HOME"]
 
 
-def usage() -> str:
+def usage(table: CommandTable) -> str:
     """Return the text of `dpip --help`."""
-    summaries = {name: summary for name, (_, summary) in COMMANDS.items()}
+    summaries = {name: summary for name, (_, summary) in table.COMMANDS.items()}
     summaries["install"] = "Install packages as pip does, through the node"
     lines = [
         "usage: dpip COMMAND [OPTIONS]",

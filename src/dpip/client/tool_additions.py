@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
+    from contextlib import AbstractContextManager
 
     from dpip.client.command_files import ToolCommand
     from dpip.client.node_link import NodeLink
+    from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
 
 
@@ -22,3 +24,11 @@ class ToolRun(NamedTuple):
     """Whether the node has routes or any other rules."""
     direct_indexes: Collection[str]
     """The URLs of the extra indexes that the tool will reach without the node."""
+
+
+class ToolAdditions(Protocol):
+    """The part of `command_table.py` that the run of a tool needs. It is documented there."""
+
+    def rule_checks(self) -> list[Callable[[Settings], bool]]: ...
+    def node_checks(self, settings: Settings) -> list[Callable[[Settings, RunningNode], None]]: ...
+    def steps_around_tool(self) -> list[Callable[[ToolRun], AbstractContextManager[None]]]: ...

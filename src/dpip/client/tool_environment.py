@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dpip import command_table, settings
+from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin
@@ -31,17 +31,9 @@ from dpip.client.node_link import NodeLink
 from dpip.client.pip_commands import INSTALLS, REMOTE
 from dpip.client.project_indexes import NamedIndex, extra_indexes, find_links
 from dpip.client.proxy import NodeAccess, Proxy
-from dpip.client.tool_additions import ToolRun
-from dpip.client.tool_settings import (
-    fewer_downloads,
-    has_own_certificates,
-    tool_settings,
-)
-from dpip.client.without_node import (
-    check_bypasses,
-    go_without_node_or_raise,
-    may_go_without_node,
-)
+from dpip.client.tool_additions import ToolAdditions, ToolRun
+from dpip.client.tool_settings import fewer_downloads, has_own_certificates, tool_settings
+from dpip.client.without_node import check_bypasses, go_without_node_or_raise, may_go_without_node
 from dpip.home import Home
 from dpip.ipc.relay_protocol import plan_headers
 
@@ -54,34 +46,37 @@ if TYPE_CHECKING:
 
 @contextlib.contextmanager
 def environment_through_node(
-    words: Sequence[str],
+    argv: Sequence[str],
     fallback: str,
     variables: Mapping[str, str],
     report: ProxyReport,
+    additions: ToolAdditions,
 ) -> Iterator[Mapping[str, str] | None]:
-    """Yield the environment with more `variables`, in which tools use the node.
+    """Yield the environment variables with which the command `argv` uses the node.
+
+    They include `variables`. After the block, `report` has what the proxy has seen.
 
     The node is started if necessary. Without one, print a warning that ends with `fallback` and
     yield None; but raise the error if the home has private packages, routes or other rules.
     """
     loaded = settings.load(for_node=True)
-    own = as_activated(words[0], {**os.environ, **variables})
-    command = ToolCommand(words, Path.cwd(), own, Home(loaded.home.absolute()).lock_summaries)
+    own = as_activated(argv[0], {**os.environ, **variables})
+    command = ToolCommand(argv, Path.cwd(), own, Home(loaded.home.absolute()).lock_summaries)
     try:
         connections = tool_settings(command)
-        check_bypasses(command, connections, loaded)
-        link = _link_to_node(loaded)
+        check_bypasses(command, connections, loaded, additions)
+        link = _link_to_node(loaded, additions)
         url = link.node.url
         named = extra_indexes(command)
         plan = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
-        go_without_node_or_raise(loaded, error, fallback)
+        go_without_node_or_raise(loaded, additions, error, fallback)
         yield None
         return
     if warning := control.outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
 
-    # Now that the node runs, its answer counts. `home_has_rules` reads the home, for when none does.
+    # Now that the node runs, its answer about rules counts, and the home need not be read.
     has_routes, has_rules = plan["has_routes"], plan["has_rules"]
     report.has_snapshots = plan["has_snapshots"]
     has_own_tls = has_own_certificates(command)
@@ -100,12 +95,12 @@ def environment_through_node(
     takes_all_hosts = has_routes or (needs_all_hosts and loaded.cache_extra_indexes)
     # For one run of `pip install`, a page that was confirmed after its start is current, however
     # often its builds ask. Any other command may run for hours, or upload a release and install it.
-    is_single_install = tuple(words[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(words)
+    is_single_install = tuple(argv[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(argv)
     origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
     access = NodeAccess(url, link.token, time.time() if is_single_install else None, link.connect)
     # `at_end` waits for the process of the proxy, which meanwhile ends beside the steps in `stack`.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
-        for step in command_table.steps_around_tool():
+        for step in additions.steps_around_tool():
             stack.enter_context(step(ToolRun(command, loaded, link, has_rules, direct)))
         # This runs after the proxy has sent its report.
         stack.callback(_wait_until_stored, loaded, report)
@@ -140,16 +135,16 @@ def _wait_until_stored(loaded: Settings, report: ProxyReport) -> None:
             report.not_stored.update(errors.values())
 
 
-def _link_to_node(loaded: Settings) -> NodeLink:
+def _link_to_node(loaded: Settings, additions: ToolAdditions) -> NodeLink:
     """Find or start the node, and let the features check it. Raises DpipError."""
     node = control.ensure_running(loaded)
-    for check in command_table.node_checks(loaded):
+    for check in additions.node_checks(loaded):
         check(loaded, node)
-    return NodeLink(loaded, node, partial(may_go_without_node, loaded))
+    return NodeLink(loaded, node, partial(may_go_without_node, loaded, additions))
 
 
 def _indexes_of_node(node_url: str, answered: Sequence[str], loaded: Settings) -> set[str | None]:
-    """Return the indexes that are no extra ones: those that the node answers for, and its own."""
+    """Return the URLs of the node's own index, and of the indexes that it always answers for."""
     # A project may name the node by any of its names, as in `http://localhost:4747/simple/`.
     aliases = [node_url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     own_indexes = [f"{url}/simple/" for url in (node_url, *aliases)]

@@ -20,6 +20,8 @@ from dpip.client.tool_settings import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from dpip.client.tool_additions import ToolAdditions
+
 _STOPPED = frozenset({129, 130, 143})
 """Exit codes after SIGHUP, SIGINT and SIGTERM: nobody waits for the reason of such a failure."""
 
@@ -27,6 +29,7 @@ _STOPPED = frozenset({129, 130, 143})
 def run_through_node(
     command: Sequence[str],
     fallback: str,
+    additions: ToolAdditions,
     launch: Callable[[Sequence[str], Mapping[str, str]], int] | None = None,
 ) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
@@ -39,13 +42,16 @@ def run_through_node(
     # pipenv asks through pip, but writes a lock file, which must not get the node's own links. The
     # node looks for this mark in the User-Agent (`node/relay/host_links.py`).
     marks = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if program == "pipenv" else {}
-    arguments, variables = command, dict[str, str]()
+    arguments = command
+    variables: dict[str, str] = {}
     if _is_pip(command) and program != "uv":
         # With `--cert company.pem`, pip would trust only that file, and so not the proxy. As a
         # variable, the file can be replaced by one that has both. `uv pip` reads no PIP_CERT.
+        # https://pip.pypa.io/en/latest/topics/https-certificates/
         arguments, variables = without_cert_option(command)
-    report, start = ProxyReport(), launch or run
-    with environment_through_node(arguments, fallback, variables, report) as environ:
+    report = ProxyReport()
+    start = launch or run
+    with environment_through_node(arguments, fallback, variables, report, additions) as environ:
         began = time.time()
         if environ:
             code = start(arguments, {**environ, **marks})
@@ -57,6 +63,7 @@ def run_through_node(
         reason = failure_reason(began)
     if "--locked" in command or "--frozen" in command:
         # The note about followed indexes is a warning about the lock file, and uv has written none.
+        # https://docs.astral.sh/uv/concepts/projects/sync/
         report.followed.clear()
         report.is_locked = code == 0
     elif _only_installs(command) or (code != 0 and _locks_only_on_success(command)):

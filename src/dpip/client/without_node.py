@@ -12,10 +12,8 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from dpip import command_table
 from dpip.base.errors import DpipError, PortTaken, UsageError
 from dpip.client import control
-from dpip.client.control import needs_port
 from dpip.client.pip_bypasses import BYPASSES, first_unknown, unsafe_options
 from dpip.client.tool_settings import (
     ToolSettings,
@@ -25,6 +23,7 @@ from dpip.store.routing_table import has_rules
 
 if TYPE_CHECKING:
     from dpip.client.command_files import ToolCommand
+    from dpip.client.tool_additions import ToolAdditions
     from dpip.settings import Settings
 
 NO_NODE = "--no-node"
@@ -35,33 +34,35 @@ class BypassesNode(UsageError):
     """A tool has a setting that bypasses the node, or one that dpip does not know."""
 
 
-def check_bypasses(command: ToolCommand, settings: ToolSettings, loaded: Settings) -> None:
+def check_bypasses(
+    command: ToolCommand, settings: ToolSettings, loaded: Settings, additions: ToolAdditions
+) -> None:
     """Raise BypassesNode or warn if the tools of a command would not use the proxy of dpip."""
-    _check_pip_options(command, loaded)
+    _check_pip_options(command, loaded, additions)
     # The node connects in place of the tool, which it cannot do through a socks5:// proxy, say.
     if scheme := settings.unsupported_proxy:
         raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
     # For example `https-proxy` in uv.toml, which uv prefers to the variables that dpip sets.
-    if found := own_proxy(command):
-        message = "{} bypasses the node, because {} sets a proxy".format(*found)
-        _refuse_or_warn(loaded, message, "use the variable HTTPS_PROXY instead")
+    if tool_and_file := own_proxy(command):
+        message = "{} bypasses the node, because {} sets a proxy".format(*tool_and_file)
+        _refuse_or_warn(loaded, additions, message, "use the variable HTTPS_PROXY instead")
 
 
-def _check_pip_options(command: ToolCommand, loaded: Settings) -> None:
+def _check_pip_options(command: ToolCommand, loaded: Settings, additions: ToolAdditions) -> None:
     """Raise BypassesNode if pip leaves the proxy or, in a home with rules, if it may."""
     options = unsafe_options(command)
-    if found := next((option for option in options if option.name in BYPASSES), None):
-        message, hint = f"{found.shown} bypasses the node", BYPASSES[found.name]
+    if bypass := next((option for option in options if option.name in BYPASSES), None):
+        message, hint = f"{bypass.shown} bypasses the node", BYPASSES[bypass.name]
         # Nothing of this command would use the node. In a home without rules, the caller catches
         # the error and runs pip as it is.
         if command.tool == "pip":
             raise BypassesNode(message, hint=hint)
         # The other tools of the command can still use the node.
-        _refuse_or_warn(loaded, f"pip's {message}", hint)
+        _refuse_or_warn(loaded, additions, f"pip's {message}", hint)
         return
     # The remaining options are unknown to dpip, perhaps those of a newer pip. Without rules, the
     # worst that one can do is to miss the cache, which is no reason to refuse it.
-    if not options or not home_has_rules(loaded):
+    if not options or not home_has_rules(loaded, additions):
         return
     if unknown := first_unknown(options, command):
         raise BypassesNode(
@@ -70,21 +71,23 @@ def _check_pip_options(command: ToolCommand, loaded: Settings) -> None:
         )
 
 
-def _refuse_or_warn(loaded: Settings, message: str, hint: str) -> None:
-    if home_has_rules(loaded):
+def _refuse_or_warn(loaded: Settings, additions: ToolAdditions, message: str, hint: str) -> None:
+    if home_has_rules(loaded, additions):
         raise BypassesNode(message, hint=hint)
     sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
 
 
-def go_without_node_or_raise(loaded: Settings, error: DpipError, fallback: str) -> None:
+def go_without_node_or_raise(
+    loaded: Settings, additions: ToolAdditions, error: DpipError, fallback: str
+) -> None:
     """Warn that the command runs without the node because of an error, or raise that error."""
-    if may_go_without_node(loaded, error):
+    if may_go_without_node(loaded, additions, error):
         state = "not cached" if isinstance(error, BypassesNode) else "no node"
         sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
-    elif home_has_rules(loaded):
+    elif home_has_rules(loaded, additions):
         # Otherwise a node that cannot start would leave the user no way to install anything.
         hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
-        if needs_port(loaded.home):
+        if control.needs_port(loaded.home):
             # The user's own settings lead to the node too.
             hint += ", after `dpip setup --undo`"
         raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
@@ -92,7 +95,7 @@ def go_without_node_or_raise(loaded: Settings, error: DpipError, fallback: str) 
         raise error
 
 
-def may_go_without_node(loaded: Settings, error: DpipError) -> bool:
+def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipError) -> bool:
     """Return whether tools give the same result without the node, which has failed."""
     # PortTaken: `dpip setup` has told pip this port, so pip's own settings lead to the stranger who
     # has it now. SettingsDiffer: the user has asked for something like DPIP_OFFLINE=1, which the
@@ -102,9 +105,9 @@ def may_go_without_node(loaded: Settings, error: DpipError) -> bool:
     # The tool knows nothing of these two settings, and would ask its own index.
     if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
         return False
-    return not home_has_rules(loaded)
+    return not home_has_rules(loaded, additions)
 
 
-def home_has_rules(loaded: Settings) -> bool:
+def home_has_rules(loaded: Settings, additions: ToolAdditions) -> bool:
     """Return whether tools must not bypass the node of a home."""
-    return has_rules(loaded.home) or any(check(loaded) for check in command_table.rule_checks())
+    return has_rules(loaded.home) or any(check(loaded) for check in additions.rule_checks())

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import time
-from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.features.mirror.sync.due import SyncItem
-from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.ipfs.disk import INDEX, FileFinding
 from dpip.store.content_store import open_blocks, open_uploads, opened
 from dpip.store.databases import Databases
@@ -32,13 +28,20 @@ def verify(
     repair: bool = False,
     progress: Callable[[int, int, str], object] = lambda *_: None,
     block_progress: Callable[[int, int], object] = lambda *_: None,
+    on_discard: Sequence[Callable[[Databases, str], None]] = (),
 ) -> Report:
     """Check the projects `names` of a home, else all. With `quick`, no archive is hashed.
 
     `block_progress` counts the bytes of uploads and of blocks; then `progress` counts archives.
+    The functions in `on_discard` get the SHA-256 of each archive that a `repair` cannot restore.
     Raises UsageError, and the errors of opening a home.
     """
     with Databases(settings.home) as databases:
+
+        def notify_of_discard(sha256: str) -> None:
+            for notify in on_discard:
+                notify(databases, sha256)
+
         report = Report()
         reported = _check_uploads(databases, names, report, block_progress, quick=quick)
         catalog = databases.catalog
@@ -56,7 +59,7 @@ def verify(
                 repair=repair,
                 skipped=reported,
                 on_checked=lambda name: progress(total, report.archives, name),
-                on_discard=partial(_queue_for_sync, databases),
+                on_discard=notify_of_discard,
             )
             if names:
                 scan.projects(names)
@@ -87,14 +90,6 @@ def _check_uploads(
         report.archives += 1
     report.problems += map(str, result.unchecked)
     return {each.sha256 for each in (*result.lost, *result.unchecked)}
-
-
-def _queue_for_sync(databases: Databases, sha256: str) -> None:
-    """Have the next sync of a mirror download an archive again, though its page is unchanged."""
-    if databases.home.mirror_config.is_file():
-        catalog = databases.catalog
-        projects = sorted({file.project for file in catalog.files_with_hash(sha256)})
-        SyncQueue(catalog).add(list(map(SyncItem, projects)), time.time()).result()
 
 
 def _repair_block_index(home: Path) -> Iterator[FileFinding]:

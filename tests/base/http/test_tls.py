@@ -9,10 +9,10 @@ import pytest
 from tests.base.http.certificates import Authority, authority, over_tls
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.__main__ import main
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.errors import Unreachable
 from dpip.base.http.transport import Transport, get
-from dpip.cli import main
 
 
 @pytest.fixture
@@ -81,5 +81,5 @@ def test_pips_configuration_names_the_bundle(
     with over_tls(index, ca.certify("server")) as url:
         text = f"[global]\nindex-url = {url}\ncert = {ca.bundle}\n"
         (tmp_path / "pip.conf").write_text(text)
-        assert main.main(["resolve", "app"]) == 0
+        assert main(["resolve", "app"]) == 0
     assert "app==1.0" in capsys.readouterr().out

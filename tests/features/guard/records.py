@@ -16,7 +16,7 @@ from tests.node.nodes import LocalNode
 from tests.simple.fixture_index import Archive
 from tests.waiting import until
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 
 
 def record(identifier: str, name: str, *versions: str, **events: str) -> dict[str, Any]:

@@ -20,7 +20,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import STREAMING
 from tests.waiting import until
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 from dpip.client import control
 from dpip.features.guard.rules import Action, Ruling, Subject
 from dpip.features.guard.store import RulingLog

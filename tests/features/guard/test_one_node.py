@@ -20,7 +20,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 from dpip.client import control
 
 pytestmark = pytest.mark.process

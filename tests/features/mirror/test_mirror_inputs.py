@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
+from dpip.__main__ import main
 from dpip.base.errors import UsageError
-from dpip.cli.main import main
 from dpip.features.mirror import mirror
 from dpip.features.mirror.dependency_closure import find_closure
 from dpip.settings import Settings

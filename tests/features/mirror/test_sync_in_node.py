@@ -18,8 +18,8 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import patient
 from tests.waiting import until
 
+from dpip.__main__ import main
 from dpip.base.errors import DpipError
-from dpip.cli.main import main
 from dpip.client import control
 from dpip.features.mirror import mirror
 from dpip.features.mirror.sync.sync import SyncLimits

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.simple.fixture_index import Archive, FixtureIndex
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 SCRIPTS = {"app-1.0.dist-info/entry_points.txt": b"[console_scripts]\napp = app.cli:main\n"}
 _BACKEND = """
@@ -24,7 +24,7 @@ def pack(tmp_path: Path, index: FixtureIndex, *words: str, code: int = 0) -> Pat
     """Run `dpip pack`, check its exit code, and return the path of the archive."""
     out = tmp_path / "app.pyz"
     places = ["-o", str(out), "--index-url", index.url, "--cache-dir", str(tmp_path / "cache")]
-    assert main.main(["pack", *words, *places]) == code
+    assert main(["pack", *words, *places]) == code
     return out
 
 

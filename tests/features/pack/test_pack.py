@@ -23,7 +23,7 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.features.guard.environments import installed
 from dpip.installer import places
 from dpip.resolver.markers.environment import current_target
@@ -131,7 +131,7 @@ def test_a_private_package_of_the_node_is_included(
     (lib,), archive = index.projects.pop("lib"), tmp_path / "app.pyz"
     with node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url) as running:
         assert upload(running, token(running, "--project", "lib"), lib)[0] == 200
-        assert main.main(["pack", "app", "-o", str(archive)]) == 0
+        assert main(["pack", "app", "-o", str(archive)]) == 0
     assert "includes lib\n" in capsys.readouterr().err
     assert start(archive) == STARTED
 

@@ -17,7 +17,7 @@ from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 
 pytestmark = pytest.mark.process
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.features.private.packages import PrivatePackages
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.upload import Upload
@@ -21,7 +21,7 @@ def test_a_token_can_expire(
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
     command = ["private", "token", "add", "ci", "--json"]
     for words, length in ((["--expires", "30d"], timedelta(days=30)), ([], None)):
-        assert main.main([*command, *words]) == 0
+        assert main([*command, *words]) == 0
         made = json.loads(capsys.readouterr().out)
         created, expires = (made[name] for name in ("created", "expires"))
         if length is None:
@@ -30,7 +30,7 @@ def test_a_token_can_expire(
             assert datetime.fromisoformat(expires) - datetime.fromisoformat(created) == length
     for wrong in ("30", "0d", "-1d", "99999w", "soon"):
         with pytest.raises(SystemExit):
-            main.main([*command, f"--expires={wrong}"])
+            main([*command, f"--expires={wrong}"])
 
 
 def test_a_token_is_removed_by_name_or_id(
@@ -39,7 +39,7 @@ def test_a_token_is_removed_by_name_or_id(
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
 
     def token(*words: str) -> int:
-        return main.main(["private", "token", *words])
+        return main(["private", "token", *words])
 
     for name in ("ci", "ci", "alice"):
         assert token("add", name, "--json") == 0
@@ -66,8 +66,8 @@ def test_the_log_names_who_uploaded_yanked_and_deleted(
                 Upload(made, tmp_path, 1, name, "ci"), "2020-01-01T00:00:00Z"
             )
     for words in (["yank", "--reason", "leaks"], ["unyank"], ["delete"]):
-        assert main.main(["private", *words, "tool-1.tar.gz"]) == 0
-    assert main.main(["private", "log", "Tool"]) == 0
+        assert main(["private", *words, "tool-1.tar.gz"]) == 0
+    assert main(["private", "log", "Tool"]) == 0
     assert [line.split("  ", 1)[1] for line in capsys.readouterr().out.splitlines()] == [
         "upload  tool-1.tar.gz  by ci",
         "yank  tool-1.tar.gz  by carol: leaks",

@@ -19,9 +19,9 @@ from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip import settings
+from dpip import command_table, settings
+from dpip.__main__ import main
 from dpip.base.errors import DpipError, UsageError
-from dpip.cli.main import main
 from dpip.client import control
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_environment import environment_through_node
@@ -305,7 +305,7 @@ def test_closed_index_keeps_tools_from_running_without_a_node(
     command = ["pip", "install", "--proxy=http://127.0.0.1:9"]
     with (
         pytest.raises(UsageError, match="bypasses"),
-        environment_through_node(command, "", {}, ProxyReport()),
+        environment_through_node(command, "", {}, ProxyReport(), command_table),
     ):
         pass
 

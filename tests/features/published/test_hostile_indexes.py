@@ -13,8 +13,8 @@ from tests.features.team.office import JSON, Member, Office, in_office
 from tests.ports import free_port
 from tests.simple.fixture_index import Archive, sdist, wheel
 
+from dpip.__main__ import main
 from dpip.base.http.connection_settings import ConnectionSettings
-from dpip.cli.main import main
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import tree
 from dpip.features.published.indexes import Subscription

@@ -12,7 +12,7 @@ import pytest
 from tests.simple.fixture_index import _tar_bytes, noise, zip_bytes
 
 from dpip import settings
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.ipfs import CID
 from dpip.ipfs.unixfs import Link
 from dpip.ipfs.unixfs.directory import write_directory
@@ -27,7 +27,7 @@ KINDS = {"lamp-1.0-py3-none-any.whl": zip_bytes, "lamp-1.0.tar.gz": _tar_bytes}
 @pytest.fixture
 def run(capfdbinary: pytest.CaptureFixture[bytes]) -> Run:
     def run_words(*words: object, code: int = 0) -> bytes:
-        assert main.main(["ipfs", *map(str, words)]) == code
+        assert main(["ipfs", *map(str, words)]) == code
         out, error = capfdbinary.readouterr()
         return error if code else out
 

@@ -6,7 +6,7 @@ import pytest
 from tests import programs
 from tests.ipfs import kubo as scratch
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -23,7 +23,7 @@ def run(capfdbinary: pytest.CaptureFixture[bytes]) -> Run:
 
     def run_words(*words: object, code: int = 0) -> str:
         capfdbinary.readouterr()
-        assert main.main(["ipfs", *map(str, words)]) == code
+        assert main(["ipfs", *map(str, words)]) == code
         out, error = capfdbinary.readouterr()
         return (error if code else out).decode().rstrip("\n")
 

@@ -12,7 +12,7 @@ from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip import settings
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.features.published import ipfs_content
 from dpip.features.published.own_index import publish
 from dpip.ipfs import car
@@ -105,7 +105,7 @@ def test_an_imported_snapshot_gets_no_private_file_from_the_home(
     blocks = car.read(io.BytesIO(path.read_bytes()))
     rest = (block for block in blocks if block.data not in archive.content)
     path.write_bytes(b"".join(car.write([root], rest)))
-    assert main.main(["snapshot", "use", str(path)]) == 1
+    assert main(["snapshot", "use", str(path)]) == 1
     assert f"{archive.filename} is missing" in capsys.readouterr().err
 
 

@@ -21,7 +21,7 @@ from tests.simple.fixture_index import Archive, noise, sdist, wheel
 from tests.timeouts import patient
 
 from dpip import settings
-from dpip.cli import main
+from dpip.__main__ import main
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import Subscription
@@ -79,7 +79,7 @@ def export(
 @pytest.fixture
 def use(capsys: pytest.CaptureFixture[str]) -> Use:
     def run(path: Path, *words: str, code: int = 0) -> str:
-        assert main.main(["snapshot", "use", str(path), *words]) == code
+        assert main(["snapshot", "use", str(path), *words]) == code
         printed = capsys.readouterr()
         return printed.err if code else printed.out
 
@@ -138,7 +138,7 @@ def test_an_imported_snapshot_is_followed_and_kept(use: Use, tmp_path: Path) -> 
         f"{LAMP.sha256}  lamp/{LAMP.filename}",
         f"{OIL.sha256}  oil/{OIL.filename}",
     ]
-    assert main.main(["snapshot", "remove", str(root)]) == 0
+    assert main(["snapshot", "remove", str(root)]) == 0
     with pytest.raises(NotInStore):
         read(root, FILE_LIST)
 
@@ -147,7 +147,7 @@ def test_a_snapshot_behind_a_closed_one_gets_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def said(name: str, *words: str) -> str:
-        assert main.main(["snapshot", "use", "-q", str(tmp_path / name), *words]) == 0
+        assert main(["snapshot", "use", "-q", str(tmp_path / name), *words]) == 0
         return capsys.readouterr().err
 
     first = export(tmp_path / "a.car", [LAMP]).root
@@ -162,14 +162,14 @@ def test_a_file_is_shown_without_being_imported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     root, before = export(path := tmp_path / "a.car", [OIL, LAMP], [SECRET]).root, state()
-    assert main.main(["snapshot", "show", str(path)]) == 0
+    assert main(["snapshot", "show", str(path)]) == 0
     printed = capsys.readouterr()
     rows = [line.split() for line in printed.out.splitlines()]
     assert [row[0] for row in rows] == [LAMP.filename, OIL.filename, SECRET.filename]
     assert ["private" in row for row in rows] == [False, False, True]
     assert f"{root} has 3 files" in printed.err
     path.write_bytes(path.read_bytes().replace(OIL.content, OIL.content[::-1]))
-    assert main.main(["snapshot", "show", str(path)]) == 1
+    assert main(["snapshot", "show", str(path)]) == 1
     assert f"a.car is damaged: {OIL.filename}" in capsys.readouterr().err
     assert state() == before
 
@@ -178,7 +178,7 @@ def test_both_homes_list_show_and_remove_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def snapshot(*words: object) -> Any:
-        assert main.main(["snapshot", *map(str, words), "--json"]) == 0
+        assert main(["snapshot", *map(str, words), "--json"]) == 0
         return json.loads(capsys.readouterr().out)
 
     root = str(export(path := tmp_path / "a.car", [OIL]).root)
@@ -199,9 +199,9 @@ def test_what_is_no_snapshot_gets_a_hint(
 ) -> None:
     assert "`dpip index use`" in use(Path("packages.example.org"), code=2)
     root = export(path := tmp_path / "a.car", [OIL]).root
-    assert main.main(["index", "use", str(path)]) == 2
+    assert main(["index", "use", str(path)]) == 2
     assert f"`dpip snapshot use {path}`" in capsys.readouterr().err
-    assert main.main(["snapshot", "show", str(root)]) == 1
+    assert main(["snapshot", "show", str(root)]) == 1
     assert "CID@URL" in capsys.readouterr().err
 
 
@@ -211,7 +211,7 @@ def test_a_pipe_is_refused(action: str, tmp_path: Path, capsys: pytest.CaptureFi
         pytest.skip("Windows has no pipes in folders")
     for name in ("stdin", "a.car"):
         os.mkfifo(tmp_path / name)
-        assert main.main(["snapshot", action, str(tmp_path / name)]) == 2
+        assert main(["snapshot", action, str(tmp_path / name)]) == 2
         assert f"{name} is not a regular file" in capsys.readouterr().err
 
 
@@ -226,7 +226,7 @@ def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None
     assert state() == before
     use(tmp_path / "a.car")
     assert use(tmp_path / "b.car") == f"{second}\n"
-    assert main.main(["snapshot", "remove", str(first)]) == 0
+    assert main(["snapshot", "remove", str(first)]) == 0
     assert read(second, f"lamp/{NEW_LAMP.filename}") == NEW_LAMP.content
 
 
@@ -237,7 +237,7 @@ def test_a_later_snapshot_does_not_overwrite_the_earlier_one(
     (link := tmp_path / "link.car").hardlink_to(path)
     for output in (path, link, tmp_path / "maker/../a.car"):
         words = [tmp_path, "-o", output, "--since", path, "--home", tmp_path / "maker"]
-        assert main.main(["snapshot", "create", *map(str, words)]) == 2
+        assert main(["snapshot", "create", *map(str, words)]) == 2
         assert f"-o would overwrite {path}" in capsys.readouterr().err
 
 
@@ -335,7 +335,7 @@ def test_a_snapshot_has_only_what_is_shown(kind: str, use: Use, tmp_path: Path) 
     error = use(tmp_path / "other.car", code=1)
     assert "other.car is refused: " in error
     assert (kind if kind == "quarantine" else name.removesuffix("/index.html")) in error
-    assert main.main(["snapshot", "show", str(tmp_path / "other.car")]) == 1
+    assert main(["snapshot", "show", str(tmp_path / "other.car")]) == 1
     assert state() == before
 
 
@@ -445,7 +445,7 @@ def test_a_private_file_cannot_be_moved_to_another_project(
     monkeypatch.setattr(f"{__name__}.project_from_filename", lambda _: "other")
     export(tmp_path / "b.car", [], [SECRET])
     assert "already exists" in use(tmp_path / "b.car", "--include-private", code=1)
-    main.main(["snapshot", "show", str(tmp_path / "b.car")])
+    main(["snapshot", "show", str(tmp_path / "b.car")])
     assert f"other/{SECRET.filename}" in capsys.readouterr().out
 
 
@@ -456,7 +456,7 @@ def test_the_printed_cids_cover_the_private_packages(
     assert (
         use(path, "--include-private") == f"{made.root}\n{made.private_root} (private packages)\n"
     )
-    assert main.main(["snapshot", "show", str(path), "--json"]) == 0
+    assert main(["snapshot", "show", str(path), "--json"]) == 0
     printed = capsys.readouterr()
     assert json.loads(printed.out)["private_root"] == str(made.private_root)
     assert str(made.private_root) in printed.err
@@ -466,7 +466,7 @@ def test_remove_says_what_goes_and_what_stays(
     use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def remove(name: str, code: int = 0) -> str:
-        assert main.main(["snapshot", "remove", str(tmp_path / name)]) == code
+        assert main(["snapshot", "remove", str(tmp_path / name)]) == code
         return "".join(capsys.readouterr())
 
     monkeypatch.setattr("dpip.features.published.commands.snapshot.print_summary", print)
@@ -478,8 +478,8 @@ def test_remove_says_what_goes_and_what_stays(
     assert "are one snapshot" in said
     assert f"stay: {SECRET.filename}\nhint: remove one with `dpip private delete FILE`" in said
     assert "`dpip store gc --cache`" in said
-    assert main.main(["private", "delete", SECRET.filename]) == 0
-    assert main.main(["store", "gc", "--cache", "--grace", "0s"]) == 0
+    assert main(["private", "delete", SECRET.filename]) == 0
+    assert main(["store", "gc", "--cache", "--grace", "0s"]) == 0
     with opened(settings.load().home) as archives:
         assert not archives.has(LAMP.sha256)
     use(tmp_path / "a.car")

@@ -12,9 +12,11 @@ from pathlib import Path
 import pytest
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
+from dpip.__main__ import main
 from dpip.base.http import pip_config
 from dpip.base.invitation import Invitation
-from dpip.cli import main
+from dpip.cli.additions import CommandTable
+from dpip.cli.main import _run
 from dpip.features.resolve import command_cache as warm
 from dpip.settings import SECRETS
 
@@ -31,20 +33,19 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
 
 
 def run(*words: str) -> int:
-    return main.main(["resolve", *words])
+    return main(["resolve", *words])
 
 
 def asks(index: FixtureIndex, *words: str) -> bool:
     """Return whether a run did not use the cache."""
     called: list[str] = []
-    before = main._run
 
-    def noted(name: str, argv: list[str]) -> int:
+    def noted(name: str, argv: list[str], table: CommandTable) -> int:
         called.append(name)
-        return before(name, argv)
+        return _run(name, argv, table)
 
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(main, "_run", noted)
+        patched.setattr("dpip.cli.main._run", noted)
         assert run(*words) == 0
     return bool(called)
 
@@ -283,7 +284,7 @@ def test_a_cached_result_needs_few_imports(index: FixtureIndex, tmp_path: Path) 
     words = ["app", "--index-url", "", "-o", str(tmp_path / "out.txt")]
     code = (
         "import sys; sys.argv[0] = 'dpip'\n"
-        "from dpip.cli.main import main\n"
+        "from dpip.__main__ import main\n"
         "before = len(sys.modules)\n"
         "code = main(sys.argv[1:])\n"
         "print(*sorted(sys.modules))\n"

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 pytestmark = pytest.mark.process
 
@@ -62,14 +62,14 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
 
 
 def pins(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *words: str) -> list[str]:
-    code = main.main(["resolve", "--index-url", index.url, *words])
+    code = main(["resolve", "--index-url", index.url, *words])
     told = capsys.readouterr()
     assert code == 0, told.err
     return [line.split()[0] for line in told.out.splitlines() if line[:1].isalpha()]
 
 
 def said(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *words: str) -> str:
-    assert main.main(["resolve", "--index-url", index.url, *words]) not in {0, 2}
+    assert main(["resolve", "--index-url", index.url, *words]) not in {0, 2}
     return capsys.readouterr().err
 
 
@@ -171,7 +171,7 @@ def test_revisions(
     wanted = revision.format(full=full, short=short)
     with index:
         words = ["resolve", "--index-url", index.url, f"git+{repository.as_uri()}{wanted}"]
-        assert main.main(words) == 0
+        assert main(words) == 0
     assert f"@{git(repository, 'rev-parse', expected)}" in capsys.readouterr().out
 
 
@@ -207,6 +207,6 @@ def test_the_url_of_an_excluded_dependency_is_not_read(
     )
     with index:
         words = ["resolve", ".", "--index-url", index.url]
-        assert main.main([*words, "--exclude", "x"]) == 0
+        assert main([*words, "--exclude", "x"]) == 0
         assert "lib==1.0" in capsys.readouterr().out
-        assert main.main(words) != 0
+        assert main(words) != 0

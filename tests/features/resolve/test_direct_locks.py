@@ -15,7 +15,7 @@ import pytest
 from tests import programs
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 pytestmark = pytest.mark.process
 
@@ -101,7 +101,7 @@ def words(kind: str, tree: Path, index: FixtureIndex) -> list[str]:
 
 def lock(index: FixtureIndex, out: Path, *asked: str) -> None:
     cache = ["--cache-dir", str(out.parent / "cache")]
-    assert main.main(["resolve", *asked, "--index-url", index.url, *cache, "-o", str(out)]) == 0
+    assert main(["resolve", *asked, "--index-url", index.url, *cache, "-o", str(out)]) == 0
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -17,7 +17,7 @@ from tests.cli.projects import commit, git, project
 from tests.node.nodes import node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 WHEEL, SOURCE = wheel("lamp", "1.0"), sdist("lamp", "1.0")
 FOREIGN = replace(wheel("lamp", "1.0", size=9), filename="lamp-1.0-cp311-abi3-plan9_mips.whl")
@@ -50,7 +50,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Folder]:
 
 
 def lock(output: str, *words: str) -> int:
-    return main.main(["resolve", "lamp", "--generate-hashes", "-o", output, *words])
+    return main(["resolve", "lamp", "--generate-hashes", "-o", output, *words])
 
 
 def hashes(output: str) -> set[str]:
@@ -81,8 +81,8 @@ def test_wheels_on_a_page_beside_a_source_archive_on_the_index(index: Folder, ou
 
 def test_only_files_whose_hash_is_written_are_downloaded(index: Folder) -> None:
     assert lock("lock.txt", "-i", index.url, "--no-emit-package", "lamp") == 0
-    assert main.main(["resolve", "lamp", "-i", index.url, "--universal"]) == 0
-    assert main.main(["resolve", "lamp", "-i", index.url, "-o", "lock.json"]) == 0
+    assert main(["resolve", "lamp", "-i", index.url, "--universal"]) == 0
+    assert main(["resolve", "lamp", "-i", index.url, "-o", "lock.json"]) == 0
     assert hashes("lock.json") == hashes_of(WHEEL)
     assert index.count(f"/packages/{SOURCE.filename}") == 0
 
@@ -175,7 +175,7 @@ def test_an_own_archive_gets_its_new_hash_with_a_warning(
     for file in (WHEEL, TAMPERED):
         Path(file.filename).write_bytes(file.content)
         options = ["--generate-hashes", "-o", output, "-i", index.url]
-        assert main.main(["resolve", f"./{file.filename}", *options]) == 0
+        assert main(["resolve", f"./{file.filename}", *options]) == 0
         assert hashes(output) == hashes_of(file)
     assert capsys.readouterr().err.count(f"{WHEEL.filename} has changed") == 1
 
@@ -208,7 +208,7 @@ def test_hashes_are_not_dropped_in_silence(
     index: Folder, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert lock("lock.txt", "-i", index.url) == 0
-    assert main.main(["resolve", "lamp", "-i", index.url, "-o", "lock.txt"]) == 0
+    assert main(["resolve", "lamp", "-i", index.url, "-o", "lock.txt"]) == 0
     assert "warning: lock.txt loses its hashes" in capsys.readouterr().err
 
 
@@ -277,7 +277,7 @@ def test_a_commit_stays_until_it_is_upgraded(
     index: Folder, repository: Path, output: str, line: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def locked(*words: str) -> set[str]:
-        assert main.main(["resolve", "-r", "in.txt", "-o", output, "-i", index.url, *words]) == 0
+        assert main(["resolve", "-r", "in.txt", "-o", output, "-i", index.url, *words]) == 0
         return commits(output)
 
     monkeypatch.setenv("REPO", repository.as_uri())
@@ -302,6 +302,6 @@ def test_another_revision_in_the_input_moves_the_commit(
         tagged = commit(repository)
         git(repository, "tag", tag)
         line = f"lamp @ git+{repository.as_uri()}@{tag}#subdirectory=lamp"
-        assert main.main(["resolve", line, "-o", output, "-i", index.url]) == 0
+        assert main(["resolve", line, "-o", output, "-i", index.url]) == 0
         assert commits(output) == {tagged}
     assert capsys.readouterr().err.count("lamp moves from commit") == 1

@@ -14,7 +14,7 @@ import pytest
 from tests import programs
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 pytestmark = pytest.mark.process
 
@@ -36,7 +36,7 @@ def python(tmp_path: Path) -> str:
 def lock(index: FixtureIndex, out: Path, *words: str) -> None:
     cache = str(out.parent / "cache")
     asked = ["resolve", "app", "--index-url", index.url, "--cache-dir", cache, "-o", str(out)]
-    assert main.main([*asked, *words]) == 0
+    assert main([*asked, *words]) == 0
 
 
 def run(*words: str, text: str | None = None) -> str:
@@ -80,7 +80,7 @@ def test_a_lock_for_any_index_and_platform(
     texts = set()
     for platform in ("linux", "macos"):
         asked = ["resolve", str(tmp_path / "tool"), "--index-url", index.url, *words]
-        assert main.main([*asked, "--python-platform", platform]) == 0
+        assert main([*asked, "--python-platform", platform]) == 0
         texts.add(capsys.readouterr().out)
     (text,) = texts
     assert "://" not in text

@@ -10,9 +10,9 @@ from tests.features.pack.packing import tagged
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
+from dpip.__main__ import main
 from dpip.base.cache_directory import FILE_NAME
 from dpip.base.system.places import environment_program
-from dpip.cli import main
 
 pytestmark = pytest.mark.process
 
@@ -28,7 +28,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
 
 
 def run(*words: str) -> int:
-    return main.main(["resolve", *words])
+    return main(["resolve", *words])
 
 
 def pins(text: str) -> dict[str, str]:

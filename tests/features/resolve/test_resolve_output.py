@@ -18,7 +18,7 @@ from tests import programs
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
-from dpip.cli import main
+from dpip.__main__ import main
 
 pytestmark = pytest.mark.process
 Resolve = Callable[..., str]
@@ -43,7 +43,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
 @pytest.fixture
 def resolve(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> Resolve:
     def run(*words: str) -> str:
-        assert main.main(["resolve", *words, "--index-url", index.url]) == 0
+        assert main(["resolve", *words, "--index-url", index.url]) == 0
         return capsys.readouterr().out
 
     return run
@@ -142,7 +142,7 @@ def test_a_pin_that_was_yanked_is_kept_and_one_that_no_longer_fits_is_not(
     Path("lock.txt").write_text("not a pin\nlib==1.5\nyanked==1.0\n-e somewhere\n")
     with index:
         words = ["resolve", "lib", "yanked", "-o", "lock.txt", "--index-url", index.url]
-        assert main.main(words) == 0
+        assert main(words) == 0
     assert Path("lock.txt").read_text() == "lib==2.0\nyanked==1.0\n"
     assert capsys.readouterr().err == "warning: yanked 1.0 was yanked: broken\n"
 
@@ -174,12 +174,12 @@ def test_a_warning_where_pip_will_refuse_the_answer(
 ) -> None:
     with index:
         words = ["resolve", "lib<2", "--index-url", index.url, "--python-version", "3.12"]
-        assert main.main(words) == 0
+        assert main(words) == 0
         assert capsys.readouterr().err == (
             "warning: lib 1.0 requires Python <3.9: pip will refuse to install it on 3.12.0 "
             "without --ignore-requires-python\n"
         )
-        assert main.main([*words, "--ignore-requires-python"]) == 0
+        assert main([*words, "--ignore-requires-python"]) == 0
         assert capsys.readouterr().err == ""
 
 
@@ -198,7 +198,7 @@ def test_a_project_is_resolved_with_its_extras(
         assert resolve(*words, "--extra", "dev") == "lib==1.0\ntool==0.1\n"
         assert resolve(*words, "--extra", "all") == "colors==0.4\nlib==1.0\ntool==0.1\n"
         assert resolve(*words, "--all-extras") == "colors==0.4\nlib==1.0\ntool==0.1\n"
-        assert main.main(["resolve", *words, "--extra", "docs", "--index-url", index.url]) == 2
+        assert main(["resolve", *words, "--extra", "docs", "--index-url", index.url]) == 2
         assert "has no extra 'docs'\nhint: its extras: dev, all" in capsys.readouterr().err
 
 
@@ -227,7 +227,7 @@ def test_a_file_in_place_of_a_package_is_an_error(
 ) -> None:
     """Or a stranger could publish a package of that name."""
     with index:
-        assert main.main(["resolve", "app.in", "--index-url", index.url]) == 2
+        assert main(["resolve", "app.in", "--index-url", index.url]) == 2
     assert (
         capsys.readouterr().err == "error: app.in is a file, not a package\nhint: use -r app.in\n"
     )
@@ -243,11 +243,11 @@ def test_locks_name_the_index_of_the_files_not_the_node(
     with index, node(home, "--index-url", index.url) as process:
         for name in ("pylock.toml", "lock.json"):
             for words in (["app"], ["app", "--extra-index-url", index.url]):
-                assert main.main(["resolve", *words, "-o", name]) == 0
+                assert main(["resolve", *words, "-o", name]) == 0
                 text = Path(name).read_text()
                 assert process.url not in text
                 assert f"{index.origin}/packages/app-1.0-py3-none-any.whl" in text
-        assert main.main(["pack", "app", "-m", "code", "-q", "-o", "app.pyz"]) == 0
+        assert main(["pack", "app", "-m", "code", "-q", "-o", "app.pyz"]) == 0
         with zipfile.ZipFile("app.pyz") as packed:
             files = json.loads(packed.read("lock.json"))["files"].values()
         assert {each["url"].rpartition("/")[0] for each in files} == {f"{index.origin}/packages"}
@@ -261,9 +261,9 @@ def test_a_lock_names_the_index_of_a_route(
     home = tmp_path / "home"
     monkeypatch.setenv("DPIP_HOME", str(home))
     with index, ours:
-        assert main.main(["rules", "route", "set", "ours", ours.url]) == 0
+        assert main(["rules", "route", "set", "ours", ours.url]) == 0
         with node(home, "--index-url", index.url):
-            assert main.main(["resolve", "ours", "app", "-o", "pylock.toml"]) == 0
+            assert main(["resolve", "ours", "app", "-o", "pylock.toml"]) == 0
             packages = tomllib.loads(Path("pylock.toml").read_text())["packages"]
             assert {each["name"]: each["index"] for each in packages} == {
                 "app": index.url, "lib": index.url, "ours": ours.url,

@@ -18,8 +18,8 @@ import aiohttp
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import patient
 
+from dpip.__main__ import main
 from dpip.base.invitation import Invitation
-from dpip.cli.main import main
 from dpip.compose import CompleteNode, build
 from dpip.features.guard.rules import Action, Ruling, Subject
 from dpip.features.guard.store import RulingLog

@@ -11,10 +11,10 @@ from tests.features.team.office import GOOD, Member, Office, in_office
 from tests.features.team.test_members import IMPOSTOR, TOOL, company_index
 from tests.simple.fixture_index import Archive, FixtureIndex
 
+from dpip.__main__ import main
 from dpip.base.errors import DiskFull
 from dpip.base.system.files import is_private
 from dpip.cache.sharing import UpstreamSharing
-from dpip.cli.main import main
 from dpip.compose import CompleteNode
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published.commands import snapshot

@@ -13,8 +13,8 @@ from tests.features.team.office import BAD, GOOD, Office, in_office
 from tests.timeouts import patient
 from tests.waiting import until_async
 
+from dpip.__main__ import main
 from dpip.base.errors import UsageError
-from dpip.cli.main import main
 from dpip.features.guard.rules import Action, Subject
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient

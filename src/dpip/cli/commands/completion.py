@@ -10,14 +10,18 @@ import argparse
 import os
 import subprocess
 import sys
+from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.cli.arguments import subcommands
-from dpip.cli.command_tree import TOP_LEVEL, parser_of
+from dpip.cli.command_tree import parser_of, top_level
 from dpip.client import pip_commands
 from dpip.client.target_environment import target_python
 from dpip.client.without_node import NO_NODE
+
+if TYPE_CHECKING:
+    from dpip.cli.additions import CommandTable
 
 SCRIPTS = {
     "bash": """\
@@ -61,7 +65,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Print a script, or the completions of a line. Raises UsageError."""
     if args.line is not None:
-        sys.stdout.writelines(f"{word}\n" for word in complete(args.line))
+        sys.stdout.writelines(f"{word}\n" for word in complete(args.line, args.command_table))
     elif shell := args.shell or args.flag:
         sys.stdout.write(SCRIPTS[shell])
     else:
@@ -69,24 +73,27 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
-def complete(line: str) -> list[str]:
+def complete(line: str, command_table: CommandTable) -> list[str]:
     """Return the completions of the last word of a command line."""
     words = line.split()[1:]
     current = words.pop() if words and not line.endswith(" ") else ""
-    return sorted({word for word in _candidates(words, current) if word.startswith(current)})
+    return sorted(
+        {word for word in _candidates(words, current, command_table) if word.startswith(current)}
+    )
 
 
-def _candidates(words: list[str], current: str) -> list[str]:
+def _candidates(words: list[str], current: str, command_table: CommandTable) -> list[str]:
+    commands = top_level(command_table)
     is_option = current.startswith("-")
     if words in ([], ["help"]):
         return (
             ["--help", "--version"]
             if is_option
-            else [*TOP_LEVEL, *pip_commands.LOCAL, *pip_commands.REMOTE]
+            else [*commands, *pip_commands.LOCAL, *pip_commands.REMOTE]
         )
     if words[0] == "run":
         return ["--help", NO_NODE] if is_option and len(words) == 1 else []
-    if words[0] not in TOP_LEVEL or words[:2] == ["index", "versions"]:
+    if words[0] not in commands or words[:2] == ["index", "versions"]:
         if words[0] in {"show", "uninstall"} and not is_option and words[-1] != "-r":
             return _installed()
         if is_option:
@@ -94,7 +101,7 @@ def _candidates(words: list[str], current: str) -> list[str]:
         return _from_pip(words, current) if words == ["cache"] else []
     if words[0] == "config" and words[-1] in {"get", "set", "unset"} and not is_option:
         return list(settings.names())
-    parser = parser_of(words[0], words)
+    parser = parser_of(words[0], command_table, words)
     shared = {"config": ["debug", "edit"], "index": ["versions"]}.get(" ".join(words), [])
     return [*_from_parser(parser, words[1:], is_option=is_option), *shared]
 

@@ -11,7 +11,7 @@ import re
 import sys
 from typing import TYPE_CHECKING, Any
 
-from dpip import command_table, settings
+from dpip import settings
 from dpip.base import toml_files
 from dpip.base.errors import AlreadyRunning, DpipError, UsageError
 from dpip.base.http.addresses import parse_networks
@@ -25,7 +25,10 @@ from dpip.ipc.admin import Admin
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Callable, Iterable
     from pathlib import Path
+
+    from dpip.cli.additions import CommandTable
 
 MASK = "****"
 _URL_CREDENTIALS = re.compile(r"//([^/?#]*)@")
@@ -59,7 +62,8 @@ def run(args: argparse.Namespace) -> int:
     # The settings are not loaded, so that an invalid one can be corrected.
     home = settings.find_home()
     text = _joined(name, args.value) if args.action == "set" else None
-    apply(home, name, change(home, name, text))
+    command_table: CommandTable = args.command_table
+    apply(home, name, change(home, name, text, command_table.setting_checks(name)))
     print_summary(f"Set {name}" if args.action == "set" else f"Reset {name} to its default")
     return 0
 
@@ -88,10 +92,16 @@ def _list(config: settings.Settings, *, as_json: bool) -> int:
     return 0
 
 
-def change(home: Path, name: str, value: str | None) -> bytes:
+def change(
+    home: Path,
+    name: str,
+    value: str | None,
+    checks: Iterable[Callable[[settings.Settings], None]] = (),
+) -> bytes:
     """Set a setting in the file, or remove it if `value` is None; return the previous file.
 
-    Comments are kept. A running node does not notice this without `apply`.
+    Comments are kept. A running node does not notice this without `apply`. For a setting of a
+    feature, pass its `checks` (see `setting_checks` in `command_table.py`). Raises UsageError.
     """
     if name == "home":
         raise UsageError(
@@ -101,7 +111,7 @@ def change(home: Path, name: str, value: str | None) -> bytes:
     document = toml_files.read(path)
     before = toml_files.encode(document)
     if value is not None:
-        parsed = _checked(home, name, value)
+        parsed = _checked(home, name, value, checks)
         document[name] = (
             settings.as_text(name, parsed) if settings.has_unit(name) else _plain(parsed)
         )
@@ -113,7 +123,9 @@ def change(home: Path, name: str, value: str | None) -> bytes:
     return before
 
 
-def _checked(home: Path, name: str, text: str) -> Any:
+def _checked(
+    home: Path, name: str, text: str, checks: Iterable[Callable[[settings.Settings], None]]
+) -> Any:
     """Return the value of a setting. Raises UsageError if no node would start with it."""
     value = settings.coerce(name, text)
     if settings.has_unit(name) and 10**18 <= value < float("inf"):
@@ -121,7 +133,7 @@ def _checked(home: Path, name: str, text: str) -> Any:
         raise UsageError(f"setting {name}: {text!r} is too large")
     if name in {"private_readers", "trusted_proxies"}:
         parse_networks(value, name)
-    for check in command_table.setting_checks(name):
+    for check in checks:
         check(settings.Settings(home=home, **{name: value}))
     return value
 

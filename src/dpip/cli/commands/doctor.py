@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip import command_table, settings
+from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.pip_config import environment_python
 from dpip.base.system.places import PYTHON
-from dpip.cli.additions import DoctorReport
+from dpip.cli.additions import CommandTable, DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands.setup import SetupRecord, port_problem
 from dpip.cli.output import print_result
@@ -34,6 +34,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the findings; returns 1 for a problem, such as a tool that is set up in vain."""
+    command_table: CommandTable = args.command_table
     config = settings.load()
     check_format(config.home)
     is_active = os.environ.get("VIRTUAL_ENV")

@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from dpip import command_table
 from dpip.client.environment import run
 from dpip.client.pip_commands import INSTALLS, LOCAL, command_name
 from dpip.client.target_environment import pip_command, pip_process
@@ -22,11 +21,13 @@ from dpip.client.without_node import (
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from dpip.cli.additions import CommandTable
+
 USE_PIP = "--use-pip"
 """The option with which pip does an install or a download that dpip could do by itself."""
 
 
-def run_raw(argv: Sequence[str]) -> int:
+def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
     arguments = [word for word in argv if word not in {NO_NODE, USE_PIP}]
     name = command_name(argv)
@@ -43,4 +44,4 @@ def run_raw(argv: Sequence[str]) -> int:
             return run(*pip_process(words, environ))
         return command_table.run_install(words, environ, use_pip=USE_PIP in argv)
 
-    return run_through_node(command, "pip runs with your own settings", launch)
+    return run_through_node(command, "pip runs with your own settings", command_table, launch)

@@ -15,6 +15,8 @@ from dpip.client.without_node import NO_NODE
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from dpip.cli.additions import CommandTable
+
 
 HELP = """\
 usage: dpip run [--no-node] [--] COMMAND [ARGS]
@@ -32,7 +34,7 @@ examples:
 """
 
 
-def run_raw(argv: Sequence[str]) -> int:
+def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     """Run a command; returns its exit code. Raises CommandNotFound."""
     if argv[:1] in (["-h"], ["--help"]):
         sys.stdout.write(HELP)
@@ -45,4 +47,4 @@ def run_raw(argv: Sequence[str]) -> int:
     os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
     if without_node:
         return run(arguments, os.environ)
-    return run_through_node(arguments, f"{arguments[0]} runs with its own settings")
+    return run_through_node(arguments, f"{arguments[0]} runs with its own settings", command_table)

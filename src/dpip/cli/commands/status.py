@@ -9,7 +9,7 @@ import contextlib
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from dpip import command_table, settings
+from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.units import format_duration, format_size
 from dpip.cli.arguments import add_json
@@ -22,6 +22,8 @@ from dpip.ipc.process import read_record
 if TYPE_CHECKING:
     import argparse
 
+    from dpip.cli.additions import CommandTable
+
 _STYLES = {"ok": "green"}
 
 
@@ -32,6 +34,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the status; returns 0 if the node answers, ready or not. Raises NotRunning."""
+    command_table: CommandTable = args.command_table
     loaded = settings.load()
     home = loaded.home
     # Only its own node can tell a member about the team.
@@ -57,13 +60,15 @@ def run(args: argparse.Namespace) -> int:
             facts |= ask(control.admin(home))
         facts["store"] = control.admin(home).get("store")
         facts["withheld"] = control.admin(home).get("last_withheld")
-    lines = _described(facts, loaded)
+    lines = _described(facts, loaded, command_table)
     table = Table.of_fields(lines, {facts["status"]: _STYLES.get(facts["status"], "bold yellow")})
     print_result(facts, *lines, as_json=args.json, table=table)
     return 0
 
 
-def _described(facts: dict[str, Any], loaded: settings.Settings) -> list[str]:
+def _described(
+    facts: dict[str, Any], loaded: settings.Settings, command_table: CommandTable
+) -> list[str]:
     """Return what needs attention, then what the node does, then where it is."""
     lines = []
     if withheld := facts.get("withheld"):

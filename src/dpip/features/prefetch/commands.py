@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
+    from dpip.client.tool_additions import ToolAdditions
     from dpip.features.prefetch.projects import InstallTask
     from dpip.settings import Settings
 
@@ -80,7 +81,7 @@ def run(args: argparse.Namespace) -> int:
             " for this machine only; for all machines, run this there\n"
         )
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)
-    trials = _build(tasks, loaded, quiet=args.quiet) if args.build else []
+    trials = _build(tasks, loaded, args.command_table, quiet=args.quiet) if args.build else []
     answers = _answers(tasks, fetched, trials, loaded)
     by_file: dict[Path, Answers] = {}
     by_folder: dict[Path, Answers] = {}
@@ -152,7 +153,9 @@ def _lines(answers: Answers) -> Iterator[str]:
             yield start
 
 
-def _build(tasks: list[InstallTask], loaded: Settings, *, quiet: bool) -> list[Trial]:
+def _build(
+    tasks: list[InstallTask], loaded: Settings, additions: ToolAdditions, *, quiet: bool
+) -> list[Trial]:
     """Try to install each project, for --build."""
     # The tools run in other folders.
     os.environ["DPIP_HOME"] = str(loaded.home.absolute())
@@ -161,7 +164,7 @@ def _build(tasks: list[InstallTask], loaded: Settings, *, quiet: bool) -> list[T
         if not quiet:
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
-        trials.append(try_install(task, machine.program(task.python)))
+        trials.append(try_install(task, machine.program(task.python), additions))
         readiness.remember(task, trials[-1], loaded.home)
     return trials
 

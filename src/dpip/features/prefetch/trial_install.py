@@ -35,6 +35,7 @@ from dpip.resolver.project_files import ProjectFiles, repository_of
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from dpip.client.tool_additions import ToolAdditions
     from dpip.features.prefetch.projects import InstallTask
 
 MAX_COPY = 2 * 2**30
@@ -56,7 +57,7 @@ class Trial(msgspec.Struct, frozen=True):
     """The names of the archives that it has fetched then."""
 
 
-def try_install(task: InstallTask, python: Path | None) -> Trial:
+def try_install(task: InstallTask, python: Path | None, additions: ToolAdditions) -> Trial:
     """Install a project with and without the network. This runs its code, in a copy."""
     if python is None:
         return Trial(failure=f"Python {task.python} is not installed")
@@ -64,12 +65,12 @@ def try_install(task: InstallTask, python: Path | None) -> Trial:
     try:
         for command in install_commands(task.project.path, task.needs.extras):
             shown, online = " ".join(command), ProxyReport()
-            if error := _install(task, command, python, {}, online):
+            if error := _install(task, command, python, {}, online, additions=additions):
                 failure = f"`{shown}` fails even with the network: {error}"
                 continue
             offline = ProxyReport()
             with _without_network() as variables:
-                error = _install(task, command, python, variables, offline)
+                error = _install(task, command, python, variables, offline, additions=additions)
             # Hosts on this machine are never reached through a proxy, so they have answered again.
             outside = offline.passed_through | offline.unseen
             if not (error or outside):
@@ -106,6 +107,8 @@ def _install(
     python: Path,
     variables: Mapping[str, str],
     report: ProxyReport,
+    *,
+    additions: ToolAdditions,
 ) -> str:
     """Run a command in a new copy of a project; return its error, or "" if it succeeds."""
     tool, *arguments = command
@@ -124,7 +127,7 @@ def _install(
         otherwise = "the project is not installed"
         with (
             contextlib.chdir(folder),
-            environment_through_node(own, otherwise, variables, report) as environ,
+            environment_through_node(own, otherwise, variables, report, additions) as environ,
         ):
             if environ is None:
                 raise NotRunning(f"{tool} cannot use the node")

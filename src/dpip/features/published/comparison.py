@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.base.units import counted
 from dpip.cache.configured import ConfiguredIndex
 from dpip.features.published import reading, refresh_heads
 from dpip.features.published.indexes import Subscription
@@ -47,6 +48,13 @@ class IndexComparison(Report):
     total: int
     missing_files: list[str] | None = None
     missing: int = 0
+
+    def describe_missing(self) -> list[str]:
+        """Return the lines that tell the user which of upstream's files the index lacks."""
+        lines = [f"missing: {filename}" for filename in self.missing_files or ()]
+        if self.missing:
+            lines.append(f"upstream has {counted(self.missing, 'more file')} of these projects")
+        return lines
 
     def add(self, listed: Sequence[File], upstream: Sequence[File]) -> None:
         """Compare the files of a project."""

@@ -23,7 +23,7 @@ from tests.simple.fixture_index import wheel
 from tests.timeouts import patient
 from tests.waiting import until_async
 
-from dpip.cli.main import main
+from dpip.__main__ import main
 from dpip.compose import build
 from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.client import HELLO

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.base.errors import AlreadyRunning, NotRunning, UsageError
@@ -18,6 +18,9 @@ from dpip.client import control
 from dpip.home import Home
 from dpip.ipc.admin import Admin, NodeUnreachable
 from dpip.ipc.process import RunningNode, is_locked, read_record
+
+if TYPE_CHECKING:
+    from dpip.cli.additions import CommandTable
 
 _FLAGS = ("home", "host", "port", "index_url", "offline", "name", "first_contact")
 
@@ -59,11 +62,11 @@ def run(args: argparse.Namespace) -> int:
     flags = settings_in(args)
     config = settings.load(flags, for_node=args.action in {"run", "start"})
     if args.action == "run":
-        from dpip.compose import build  # noqa: PLC0415 - slow
         from dpip.node.admin.settings import Launch  # noqa: PLC0415 - slow
         from dpip.node.run import run as run_node  # noqa: PLC0415 - slow
 
-        return run_node(config, Launch(flags, args.background), build)
+        command_table: CommandTable = args.command_table
+        return run_node(config, Launch(flags, args.background), command_table.node_builder())
     if args.action in {"backup", "restore"}:
         from dpip.cli.commands.node.backup import run_backup, run_restore  # noqa: PLC0415 - slow
 

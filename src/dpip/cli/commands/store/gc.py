@@ -6,7 +6,7 @@ import time
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from dpip import command_table, settings
+from dpip import settings
 from dpip.base.errors import NotRunning
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json, seconds
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
+    from dpip.cli.additions import CommandTable
     from dpip.ipfs import CID
     from dpip.ipfs.archive import StoredArchive
     from dpip.ipfs.disk import Archive, Archives, CollectionResult
@@ -124,6 +125,7 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> int:
                 answer["freed"] += compact(archives.store, progress=copying.show).freed
         answer["size"] = disk.store_size(archives) + bytecode
     if not args.dry_run:
+        command_table: CommandTable = args.command_table
         for notify in command_table.after_store_change():
             notify(config, "garbage is collected in this home")
     print_result(

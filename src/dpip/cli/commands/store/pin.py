@@ -7,7 +7,7 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from dpip import command_table, settings
+from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
@@ -28,6 +28,7 @@ from dpip.store.prefetched import stored_hashes
 if TYPE_CHECKING:
     import argparse
 
+    from dpip.cli.additions import CommandTable
     from dpip.client.installed_archives import InstalledArchives
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
@@ -57,18 +58,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
-    loaded, found = settings.load(), None
+    command_table: CommandTable = args.command_table
+    loaded = settings.load()
+    installed = None
     with opened(loaded.home) as archives:
         if args.action == "pins":
             _list(archives, as_json=args.json)
             return 0
         pins = Pins(archives.store)
         is_add = args.action == "pin"
-        roots = [root for what in args.what for root in _roots(loaded, archives, what, is_add)]
+        roots = [
+            root
+            for what in args.what
+            for root in _roots(loaded, archives, what, command_table, fetch=is_add)
+        ]
         if is_add:
             if args.installed:
-                found = _installed(loaded, archives)
-                roots += found.roots
+                installed = _installed(loaded, archives, command_table)
+                roots += installed.roots
             elif not roots:
                 raise UsageError(
                     "nothing to pin", hint="give a package, a file name or a CID, or --installed"
@@ -89,8 +96,8 @@ def run(args: argparse.Namespace) -> int:
     for notify in command_table.after_store_change():
         notify(loaded, f"{result} in this home")
     answer = {word: [str(root) for root in roots]}
-    if found is not None:
-        answer |= {"taken": found.taken, "missing": found.missing}
+    if installed is not None:
+        answer |= {"taken": installed.taken, "missing": installed.missing}
     print_result(answer, result[0].upper() + result[1:], as_json=args.json)
     return 0 if changed else 1
 
@@ -132,7 +139,9 @@ def _list(archives: Archives, *, as_json: bool) -> None:
         print_summary("No pins")
 
 
-def _roots(loaded: Settings, archives: Archives, what: str, fetch: bool, /) -> list[CID]:
+def _roots(
+    loaded: Settings, archives: Archives, what: str, command_table: CommandTable, *, fetch: bool
+) -> list[CID]:
     """Return the roots that a word names; with `fetch`, all that is below them is stored."""
     if is_sha256(what):
         archive = archives.add(what) if archives.files.find(what) else archives.find(what)
@@ -155,12 +164,14 @@ def _is_address(what: str) -> bool:
     return what.startswith(("/ipfs/", "/ipns/", "ipfs://", "ipns://", "http://", "https://"))
 
 
-def _installed(loaded: Settings, archives: Archives) -> InstalledArchives:
+def _installed(
+    loaded: Settings, archives: Archives, command_table: CommandTable
+) -> InstalledArchives:
     """Find the archives of all installed packages, in the store or in pip's cache."""
     with Progress("finding the installed packages"):
-        found = archives_of(loaded, archives, command_table.filtered_upstream)
-    for filename in found.taken:
+        installed = archives_of(loaded, archives, command_table.filtered_upstream)
+    for filename in installed.taken:
         sys.stderr.write(f"Imported from pip's cache: {filename}\n")
-    for release in found.missing:
+    for release in installed.missing:
         sys.stderr.write(f"warning: not stored: {release}\n")
-    return found
+    return installed

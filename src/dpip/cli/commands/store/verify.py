@@ -9,7 +9,6 @@ could not be checked.
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING
@@ -19,7 +18,6 @@ from dpip.base.errors import UsageError
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.features.published import comparison
 from dpip.simple.names import normalize
 from dpip.store import verification
 from dpip.store.home_check import REPAIR_HINT
@@ -27,6 +25,7 @@ from dpip.store.home_check import REPAIR_HINT
 if TYPE_CHECKING:
     import argparse
 
+    from dpip.cli.additions import CommandTable
     from dpip.store.scan import Report
 
 
@@ -62,12 +61,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the checks; returns the exit code."""
+    command_table: CommandTable = args.command_table
     flags = {"home": args.home, "index_url": args.index_url, "offline": args.offline}
     config = settings.load(flags)
     _check_options(args, offline=config.offline)
     names = list(dict.fromkeys(map(normalize, args.names)))
-    lines = []
-    report: Report
+    lines: list[str] = []
     with Progress("verifying blocks", unit="B") as blocks, Progress("verifying") as progress:
         if args.index is None:
             report = verification.verify(
@@ -77,22 +76,12 @@ def run(args: argparse.Namespace) -> int:
                 repair=args.repair,
                 progress=progress.show,
                 block_progress=blocks.show,
+                on_discard=command_table.on_discarded_archive(),
             )
         else:
-            report = compared = asyncio.run(
-                comparison.compare(
-                    config,
-                    args.index,
-                    names,
-                    complete=args.complete,
-                    progress=progress.show,
-                )
+            report, lines = command_table.compare_index(
+                config, args.index, names, complete=args.complete, progress=progress.show
             )
-            lines += [f"missing: {filename}" for filename in compared.missing_files or ()]
-            if compared.missing:
-                lines.append(
-                    f"upstream has {counted(compared.missing, 'more file')} of these projects"
-                )
     for problem in report.problems:
         sys.stderr.write(f"warning: {problem}\n")
     if report.archives or report.blocks or report.projects or report.findings:

@@ -5,18 +5,19 @@ An interrupted sync continues with the remaining projects.
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dpip.features.mirror.sync.due import FollowedProject
+from dpip.features.mirror.sync.due import FollowedProject, SyncItem
 
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterator, Sequence
     from concurrent.futures import Future
 
-    from dpip.features.mirror.sync.due import SyncItem
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.databases import Databases
 
 
 CHUNK = 1000
@@ -160,3 +161,11 @@ def coverage(catalog: Catalog) -> Coverage:
         gone=dict(gone),
         serial=int(serial) if serial else None,
     )
+
+
+def queue_discarded_archive(databases: Databases, sha256: str) -> None:
+    """Have the next sync of a mirror download an archive again, though its page is unchanged."""
+    if databases.home.mirror_config.is_file():
+        catalog = databases.catalog
+        projects = sorted({file.project for file in catalog.files_with_hash(sha256)})
+        SyncQueue(catalog).add(list(map(SyncItem, projects)), time.time()).result()

@@ -18,9 +18,10 @@ from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress
 from dpip.client import control
+from dpip.features.peers.configuration import check_settings
 from dpip.features.published import kubo, reading
 from dpip.features.published import refresh_heads as refresh
-from dpip.features.published.indexes import Subscription
+from dpip.features.published.indexes import Subscription, check_followed_indexes
 from dpip.features.published.keep import release
 from dpip.home import Home, prepare
 from dpip.ipc.process import read_record
@@ -85,7 +86,7 @@ def _keep(config: settings.Settings, wanted: Subscription, *, quiet: bool) -> No
 
 def _save(config: settings.Settings, texts: list[str]) -> list[str]:
     # An empty list is written, too: without the setting, a default index would come back.
-    before = change(config.home, "followed_indexes", ",".join(texts))
+    before = change(config.home, "followed_indexes", ",".join(texts), [check_followed_indexes])
     if tuple(texts) != config.followed_indexes and Home(config.home).has_state():
         with Databases(config.home) as databases:
             databases.catalog.expire_all_pages().result()
@@ -130,7 +131,7 @@ def serve(config: settings.Settings, address: str | None, command: str) -> None:
             hint=f"leave out the port, or run `dpip setup --port {port}` first",
         )
     url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
-    before = change(config.home, "public_url", url)
+    before = change(config.home, "public_url", url, [check_settings])
     change(config.home, "port", str(port))
     if not is_loopback(host) and is_loopback(config.host):
         change(config.home, "host", "::" if ":" in host else "0.0.0.0")
