@@ -459,7 +459,7 @@ def start(
             raise error
         # Popen would warn about a child that outlives this process.
         child.returncode = 0
-    started = RunningNode(child.pid, start_time(child.pid) or "", ready.split()[1])
+    started = RunningNode(pid=child.pid, started=start_time(child.pid) or "", url=ready.split()[1])
     return read_record(settings.home) or started
 
 

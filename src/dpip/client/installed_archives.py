@@ -212,7 +212,14 @@ def _import_cached(
         with disk_errors(part):
             part.write_bytes(body)
             whole = archives.put(part, sha256, file.filename)
-        record = ArchiveRecord(sha256, file.filename, whole.size, None, ORIGIN, time.time())
+        record = ArchiveRecord(
+            sha256=sha256,
+            filename=file.filename,
+            size=whole.size,
+            cid=None,
+            origin=ORIGIN,
+            stored_at=time.time(),
+        )
         catalog.put_archive(record).result()
         yield file.filename
 

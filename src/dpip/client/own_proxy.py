@@ -165,7 +165,13 @@ def own_proxy(
 ) -> Iterator[OwnProxy]:
     """Run the proxy for a command that uses some indexes, and would connect as in `connection`."""
     link = node.link
-    access = NodeAccess(node.url, link.token, time.time(), link.connect, is_own_command=True)
+    access = NodeAccess(
+        url=node.url,
+        token=link.token,
+        started=time.time(),
+        connect=link.connect,
+        is_own_command=True,
+    )
     # The command has no other TLS settings than the proxy, so a tunnel would not help it.
     proxy = Proxy(access, (), ToolSettings(connection), has_rules=True, exempt=())
     with contextlib.closing(proxy), contextlib.ExitStack() as stack:

@@ -122,7 +122,11 @@ def _configured(command: ToolCommand) -> Iterator[NamedIndex]:
     yield from project_indexes(command.project)
     if may_start("pdm", command.words):
         for source in pdm_sources(command.project, command.environ):
-            yield NamedIndex(str(source.get("url")), "pdm", not source.get("include_packages"))
+            yield NamedIndex(
+                url=str(source.get("url")),
+                tool="pdm",
+                for_all_names=not source.get("include_packages"),
+            )
     for option, value in _OPTION.findall(" ".join(command.words)):
         for url in _URL.findall(value):
             yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)

@@ -342,19 +342,19 @@ def _for_node(
         urls = proxy.extra.get(place, {})
         explicit = tuple(url for url, for_all_names in urls.items() if not for_all_names)
         context = RelayContext(
-            place[0],
-            settings,
-            tuple(urls),
-            explicit,
-            node.started,
-            proxy.settings.timeout,
-            read_from,
-            node.is_own_command,
-            named.sha256,
-            named.is_direct,
-            proxy.named_files.link_pages,
-            proxy.locked.are_public,
-            proxy.indexes_for_all_names(),
+            scheme=place[0],
+            connection=settings,
+            indexes=tuple(urls),
+            explicit=explicit,
+            started=node.started,
+            timeout=proxy.settings.timeout,
+            read_from=read_from,
+            is_own_command=node.is_own_command,
+            sha256=named.sha256,
+            is_direct=named.is_direct,
+            link_pages=proxy.named_files.link_pages,
+            are_hashes_public=proxy.locked.are_public,
+            extra_indexes=proxy.indexes_for_all_names(),
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):

@@ -99,7 +99,7 @@ def toml_change(tool: str, path: Path, text: str, otherwise: str) -> ConfigChang
         tomllib.loads(text)
     except ValueError:
         return ConfigChange(tool, reason=otherwise)
-    return ConfigChange(tool, path, text)
+    return ConfigChange(tool=tool, path=path, text=text)
 
 
 def changes(
@@ -148,7 +148,7 @@ def _for_pip(scope: str, environ: Mapping[str, str], url: str) -> ConfigChange:
     # `pip lock` writes down the links of its index, and reads the section [lock]. The index there
     # has upstream's links, so that the lock file works on other machines.
     text = add_more(add(read(path), "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
-    return ConfigChange("pip", path, text)
+    return ConfigChange(tool="pip", path=path, text=text)
 
 
 def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
@@ -194,9 +194,9 @@ def _for_uv(
     for path, lines in added.items():
         text = read(path)
         if way is UvWay.VARIABLES:
-            yield ConfigChange("uv", path, add_line(text, *lines))
+            yield ConfigChange(tool="uv", path=path, text=add_line(text, *lines))
         elif is_changed(text):
-            yield ConfigChange("uv", path, restore(text))
+            yield ConfigChange(tool="uv", path=path, text=restore(text))
 
 
 def _against_uv_way(scope: str, environ: Mapping[str, str], way: UvWay) -> str:

@@ -46,13 +46,13 @@ def with_logins(
     """Return the changes for a user's account, with the logins for its team."""
     changes, path = list(planned), uv_configuration("user", environ)
     if all(each.path != path for each in changes) and (path.is_file() or not path.exists()):
-        changes.append(ConfigChange(UV_LOGIN, path, restore(read(path))))
+        changes.append(ConfigChange(tool=UV_LOGIN, path=path, text=restore(read(path))))
     changes = [_for_uv(each, team) if each.path == path else each for each in changes]
     # A poetry without the plugin for mirrors cannot use the member's node, but needs the token too.
     path = poetry_file(environ)
     is_left_out = any(each.tool == "poetry" and each.path is None for each in changes)
     if is_left_out and (path.is_file() or not path.exists()):
-        changes.append(ConfigChange(POETRY_LOGIN, path, restore(read(path))))
+        changes.append(ConfigChange(tool=POETRY_LOGIN, path=path, text=restore(read(path))))
     return [
         _for_poetry(each, team) if each.tool in {"poetry", POETRY_LOGIN} else each
         for each in changes

@@ -97,11 +97,26 @@ def environment_through_node(
     # often its builds ask. Any other command may run for hours, or upload a release and install it.
     is_single_install = tuple(argv[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(argv)
     origins = [*plan["origins"], *_hosts_of_files(files, loaded, direct, has_own_tls=has_own_tls)]
-    access = NodeAccess(url, link.token, time.time() if is_single_install else None, link.connect)
+    access = NodeAccess(
+        url=url,
+        token=link.token,
+        started=time.time() if is_single_install else None,
+        connect=link.connect,
+    )
     # `at_end` waits for the process of the proxy, which meanwhile ends beside the steps in `stack`.
     with contextlib.ExitStack() as at_end, contextlib.ExitStack() as stack:
         for step in additions.steps_around_tool():
-            stack.enter_context(step(ToolRun(command, loaded, link, has_rules, direct)))
+            stack.enter_context(
+                step(
+                    ToolRun(
+                        command=command,
+                        settings=loaded,
+                        link=link,
+                        has_rules=has_rules,
+                        direct_indexes=direct,
+                    )
+                )
+            )
         # This runs after the proxy has sent its report.
         stack.callback(_wait_until_stored, loaded, report)
         proxy = Proxy(

@@ -126,7 +126,9 @@ def this_interpreter() -> Interpreter:
         "platform_version": platform.version(),
         "sys_platform": sys.platform,
     }
-    return Interpreter(tuple(sys.version_info[:3]), abi, _this_platform(), variables)
+    return Interpreter(
+        version=tuple(sys.version_info[:3]), abi=abi, platform=_this_platform(), variables=variables
+    )
 
 
 def _this_platform() -> PlatformTag:

@@ -45,7 +45,14 @@ def wheel_name(filename: str) -> WheelName | None:
     if build and not build[0].isdigit():
         return None
     pythons, abis, platforms = _tag_set(parts[-3]), _tag_set(parts[-2]), _tag_set(parts[-1])
-    return WheelName(normalize(parts[0]), parts[1], build, pythons, abis, platforms)
+    return WheelName(
+        name=normalize(parts[0]),
+        version=parts[1],
+        build=build,
+        pythons=pythons,
+        abis=abis,
+        platforms=platforms,
+    )
 
 
 @lru_cache(maxsize=4096)

@@ -222,7 +222,9 @@ class BucketArchives:
         self._claim(sha256)
         with self._errors(may_be_missing=False):
             etag = self._uploads.put(f"{sha256}/archive", source, max_concurrency=4)["e_tag"]
-        stored = self._add_entry(sha256, _ListEntry(filename, size, time.time(), etag))
+        stored = self._add_entry(
+            sha256, _ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
+        )
         # Only now, so that `find` has the archive in one place or the other at every moment.
         self._local.delete(sha256)
         return stored
@@ -280,7 +282,7 @@ class BucketArchives:
             problem = f"{filename} in {self._url} has a wrong size or hash"
             log.error("%s", problem, extra={"fault": "damaged-file"})
             raise FileNotFoundError(errno.ENOENT, problem)
-        return _ListEntry(filename, size, time.time(), etag)
+        return _ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
 
     def _read(self, sha256: str, start: int, stop: int) -> bytes:
         """Return a range of an archive, from an object whose hash is known to be right."""

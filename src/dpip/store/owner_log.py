@@ -51,7 +51,10 @@ def add(
     database: sqlite3.Connection, step: Step, subject: str, author: str, detail: str = ""
 ) -> None:
     """Log a step that is taken now."""
-    add_entry(database, LoggedStep(time.time(), step, subject, author, detail))
+    add_entry(
+        database,
+        LoggedStep(at=time.time(), step=step, subject=subject, author=author, detail=detail),
+    )
 
 
 def add_entry(database: sqlite3.Connection, entry: LoggedStep) -> None:

@@ -80,8 +80,22 @@ def record_archives(catalog: Catalog, archives: Archives, now: float) -> int:
         if is_from_command or (known and catalog.projects_of([sha256])):
             continue
         name = project_from_filename(filename) or ""
-        file = FileRecord(sha256, filename, name, "", sha256, index_url=FOUND_ON_DISK)
-        record = ArchiveRecord(sha256, filename, archive.size, None, "disk", now)
+        file = FileRecord(
+            key=sha256,
+            filename=filename,
+            project=name,
+            url="",
+            sha256=sha256,
+            index_url=FOUND_ON_DISK,
+        )
+        record = ArchiveRecord(
+            sha256=sha256,
+            filename=filename,
+            size=archive.size,
+            cid=None,
+            origin="disk",
+            stored_at=now,
+        )
         catalog.put_archive(record, file, is_from_url=False).result()
         lacked += known is None
     return lacked

@@ -70,8 +70,8 @@ class Claim(NamedTuple):
         """Return the claim in a file. A damaged one is nobody's, so only the lock counts."""
         lines = data.decode(errors="replace").splitlines()
         if len(lines) != len(cls._fields):
-            return cls("", "", "", has_locks=True)
-        return cls(lines[0], lines[1], lines[2], lines[3] == "locks")
+            return cls(boot="", namespaces="", host="", has_locks=True)
+        return cls(boot=lines[0], namespaces=lines[1], host=lines[2], has_locks=lines[3] == "locks")
 
     def encode(self) -> bytes:
         """Return the content of the file."""
@@ -102,7 +102,7 @@ def this_machine() -> Claim | None:
             namespaces = " ".join(os.readlink(f"/proc/self/ns/{kind}") for kind in ("pid", "net"))
         except OSError:
             return None
-        return Claim(boot, namespaces, os.uname().nodename)
+        return Claim(boot=boot, namespaces=namespaces, host=os.uname().nodename)
 
 
 def other_keeper(
@@ -213,7 +213,7 @@ def locks_reach(folder: Path, mounts: str) -> bool:
 def local_folder(shared: Path) -> Path:
     """Return where this machine works as a guest of a folder. It may not exist."""
     # The temporary directory may be shared as well.
-    ours = this_machine() or Claim("", "", "")
+    ours = this_machine() or Claim(boot="", namespaces="", host="")
     key = os.fsencode(f"{shared.resolve()} {ours.boot} {ours.namespaces}")
     name = f"dpip-{user_id()}-{hashlib.sha256(key).hexdigest()[:16]}"
     return Path(tempfile.gettempdir(), name)

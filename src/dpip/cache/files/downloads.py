@@ -481,7 +481,14 @@ class Downloader:
 
     async def _record(self, transfer: FileTransfer, file: StoredArchive, cid: str | None) -> None:
         record, origin = transfer.record, transfer.source
-        stored = ArchiveRecord(file.sha256, record.filename, file.size, cid, origin, self._now())
+        stored = ArchiveRecord(
+            sha256=file.sha256,
+            filename=record.filename,
+            size=file.size,
+            cid=cid,
+            origin=origin,
+            stored_at=self._now(),
+        )
         # A page says which file a URL has. Without one, only a lock file does, which any repository
         # may bring along. So that counts for later requests only if the URL has sent every byte.
         is_from_url = record.index_url not in BY_URL or {origin, *+transfer.sizes} == {ORIGIN}

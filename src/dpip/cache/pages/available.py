@@ -122,7 +122,12 @@ class AvailableFiles:
             if files[key].is_wheel and files[key].core_metadata is None
         )
         is_complete = len(available) == len(files)
-        return Selection(frozenset(available), frozenset(described), described_only, is_complete)
+        return Selection(
+            available=frozenset(available),
+            described=frozenset(described),
+            described_only=described_only,
+            is_complete=is_complete,
+        )
 
 
 def for_install(project: Project, selection: Selection) -> Project:

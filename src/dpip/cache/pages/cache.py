@@ -330,7 +330,9 @@ class PageCache:
         elif not client.is_tool:
             before, recoveries = self._failures.get(name), client.health.recoveries
             number = before.number + 1 if before and before.recoveries == recoveries else 1
-            self._failures[name] = _Failures(number, self._now(), error, recoveries)
+            self._failures[name] = _Failures(
+                number=number, last_at=self._now(), last_error=error, recoveries=recoveries
+            )
         elif isinstance(error, NoResponse) and took > self._timeouts.slow_page:
             # A tool's failure may be due to its own settings, so it makes no other client pause.
             # But the other pages of its install need not wait as long.

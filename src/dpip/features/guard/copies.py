@@ -125,7 +125,12 @@ def installed_copy(project: str, version: str, info: Path, place: Path) -> Copy:
     tags = re.findall(r"(?m)^Tag: *(\S+)", beginning(info / "WHEEL").decode("latin-1"))
     # Installers check this version against the file's name, but not the one in the folder's name.
     stated = re.search(rb"(?mi)^Version: *([!-~]+)", beginning(info / "METADATA"))
-    copy = Copy(project, stated[1].decode() if stated else version, str(place), tags)
+    copy = Copy(
+        project=project,
+        version=stated[1].decode() if stated else version,
+        place=str(place),
+        tags=tags,
+    )
     try:
         origin = json.loads(beginning(info / "direct_url.json"))
         url = without_credentials(origin["url"])
@@ -158,7 +163,13 @@ def archive_copy(path: Path) -> Copy:
     """Read a wheel or a source distribution."""
     project = project_from_filename(path.name) or ""
     version = version_of(project, path.name)
-    return Copy(project, version, str(path.parent), url=path.as_uri(), hashes=_hashes_of(path))
+    return Copy(
+        project=project,
+        version=version,
+        place=str(path.parent),
+        url=path.as_uri(),
+        hashes=_hashes_of(path),
+    )
 
 
 def beginning(path: Path, size: int = MAX_READ) -> bytes:

@@ -104,7 +104,9 @@ def _decide(guard: Guard, rules: ProjectRules, page: Page) -> tuple[Withheld, fl
     until = min((notice.until or inf for notice in notices), default=inf)
     whole = rules.block()
     releases = _without_any_file(page.name, files, removed, whole)
-    return Withheld(tuple(removed), tuple(pinned_only), whole, releases), until
+    return Withheld(
+        removed=tuple(removed), pinned_only=tuple(pinned_only), whole=whole, releases=releases
+    ), until
 
 
 def _without_any_file(

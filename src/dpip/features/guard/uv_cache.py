@@ -108,7 +108,13 @@ class UvCache:
                     if depth:
                         self._walk(child.path, depth - 1)
                 elif name.endswith(".whl") and (project := project_from_filename(name)):
-                    self.entries.append(Entry(project, version_of(project, name), Path(child.path)))
+                    self.entries.append(
+                        Entry(
+                            project=project,
+                            version=version_of(project, name),
+                            place=Path(child.path),
+                        )
+                    )
                 elif child.is_file(follow_symlinks=False):
                     self.notes.append(child.path)
 
@@ -116,17 +122,26 @@ class UvCache:
         if is_environment:
             self.environments.add(folder)
             for project, version, info in installed(folder):
-                self.entries.append(Entry(project, version, folder, info))
+                self.entries.append(
+                    Entry(project=project, version=version, place=folder, info=info)
+                )
         for name in names:
             if name.endswith(".dist-info"):
                 project, _, version = name.removesuffix(".dist-info").rpartition("-")
-                self.entries.append(Entry(normalize(project), version, folder, folder / name))
+                self.entries.append(
+                    Entry(
+                        project=normalize(project),
+                        version=version,
+                        place=folder,
+                        info=folder / name,
+                    )
+                )
 
     def _add_sources(self, folder: Path) -> None:
         text = beginning(folder / "PKG-INFO").decode("latin-1")
         name, version = (re.search(rf"(?m)^{key}: *(\S+)", text) for key in ("Name", "Version"))
         if name and version:
-            self.entries.append(Entry(normalize(name[1]), version[1], folder))
+            self.entries.append(Entry(project=normalize(name[1]), version=version[1], place=folder))
 
     def downloads(
         self, is_wanted: Callable[[str], bool], hashes: Collection[str] = ()
@@ -145,12 +160,24 @@ class UvCache:
             filename = filename_in(url)
             project, has_hash = project_from_filename(filename), any(h in hashes for h in noted)
             if project and (has_hash or is_wanted(project)):
-                yield Copy(project, version_of(project, filename), path, url=url, hashes=noted)
+                yield Copy(
+                    project=project,
+                    version=version_of(project, filename),
+                    place=path,
+                    url=url,
+                    hashes=noted,
+                )
             elif has_hash:
                 # A name such as v1.0.tar.gz says no project, but what uv has built beside it does.
                 for entry in self.entries:
                     if entry.place.is_relative_to(Path(path).parent):
-                        yield Copy(entry.project, entry.version, path, url=url, hashes=noted)
+                        yield Copy(
+                            project=entry.project,
+                            version=entry.version,
+                            place=path,
+                            url=url,
+                            hashes=noted,
+                        )
 
     def forbidden(self, judge: Judge) -> list[Judgement]:
         """Return what uv could install or run from this cache against the rules."""
@@ -166,7 +193,7 @@ class UvCache:
         return [*judge.forbidden(copies), *self._public_pages(routes)]
 
     def _copy(self, entry: Entry) -> Copy:
-        copy = Copy(entry.project, entry.version, str(entry.place))
+        copy = Copy(project=entry.project, version=entry.version, place=str(entry.place))
         if entry.info is not None:
             copy = installed_copy(entry.project, entry.version, entry.info, entry.place)
         if entry.place in self.environments:
@@ -185,7 +212,9 @@ class UvCache:
             is_private = suffix == "rkyv" and routes.source_of(name) != DEFAULT_SOURCE
             if is_private and public_index().files.encode() in beginning(Path(path), MAX_PAGE):
                 message = f"the name {name} is private or routed, and this is its public page"
-                yield Judgement(Copy(name, "", path), Fault.FOREIGN, short_line(message))
+                yield Judgement(
+                    Copy(project=name, version="", place=path), Fault.FOREIGN, short_line(message)
+                )
 
     def remove(self, forbidden: Sequence[Judgement]) -> None:
         """Remove copies, and all else of the same releases. Raises UvCacheNotCleaned."""

@@ -77,7 +77,7 @@ class PipBuilds:
                 tuple(fields.get("provides_extra", ())),
             )  # fmt: skip
             record = dependencies_in(written, written.name)
-            found[record.name] = PackageMetadata(written, record, report)
+            found[record.name] = PackageMetadata(written=written, record=record, path=report)
         return found
 
     def _run(self, wanted: Sequence[GivenOption], *more: str) -> None:

@@ -86,7 +86,9 @@ def _examine(command: PipCommand, arguments: PipOptions, probe: PythonProbe) -> 
     if python.pip is None:
         raise LeftToPip("dpip cannot examine this pip")
     settings = read_settings(arguments.command, python.pip, command.environ)
-    return ExaminedCommand(command, with_settings(arguments, settings), python, python.pip)
+    return ExaminedCommand(
+        command=command, options=with_settings(arguments, settings), python=python, pip=python.pip
+    )
 
 
 def _explain(line: str, command: PipCommand, examined: ExaminedCommand | None) -> None:

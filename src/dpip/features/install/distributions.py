@@ -30,7 +30,7 @@ class PackageMetadata(NamedTuple):
     def parse(cls, text: bytes, path: Path) -> Self:
         """Parse METADATA. Raises BadMetadata."""
         written = parse_metadata(text, path.name)
-        return cls(written, dependencies_in(written, path.name), path)
+        return cls(written=written, record=dependencies_in(written, path.name), path=path)
 
     def direct_url(self) -> str:
         """Return the path or URL that it was installed from (PEP 610), or an empty text."""

@@ -176,7 +176,12 @@ class Planner:
         first = dict.fromkeys(url for url in relayed if url != last)
         has_other_sources = needs.is_for_pip and last != OWN
         links = tuple(needs.link_pages)
-        return IndexOrder((*first, last), has_other_sources, links, needs.has_only_links)
+        return IndexOrder(
+            urls=(*first, last),
+            has_other_sources=has_other_sources,
+            link_pages=links,
+            has_only_links=needs.has_only_links,
+        )
 
     def _unanswered(self, names: Sequence[str], indexes: IndexOrder) -> Iterator[str]:
         """Yield a doubt for each index of which an answer that a tool may ask for is not stored.

@@ -320,7 +320,14 @@ class StoredUrls(StoredIndex):
             return None
         sha256, filename = self._key_of(file), release_name(file.url)
         project, url = project_from_filename(filename) or "", storable_url(file.url)
-        return FileRecord(sha256, filename, project, url, sha256, index_url=OWNER_URLS)
+        return FileRecord(
+            key=sha256,
+            filename=filename,
+            project=project,
+            url=url,
+            sha256=sha256,
+            index_url=OWNER_URLS,
+        )
 
     def why_not_named(self, filename: str) -> list[str]:
         """Return `why_not` for each file of this name."""

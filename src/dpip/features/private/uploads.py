@@ -213,7 +213,12 @@ def storing(databases: Databases, store: UploadStore, uploads: Sequence[Upload])
         for file, upload in zip(files, uploads, strict=True):
             cid = _cid_of(file.path)
             record = ArchiveRecord(
-                file.sha256, file.filename, upload.size, cid, "upload", time.time()
+                sha256=file.sha256,
+                filename=file.filename,
+                size=upload.size,
+                cid=cid,
+                origin="upload",
+                stored_at=time.time(),
             )
             databases.catalog.put_archive(record).result()
         try:

@@ -269,7 +269,14 @@ def store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> N
     if each.path.exists():
         with disk_errors(each.path):
             archives.files.put(each.path, file.sha256, file.filename)
-    record = ArchiveRecord(file.sha256, file.filename, file.size, None, ORIGIN, time.time())
+    record = ArchiveRecord(
+        sha256=file.sha256,
+        filename=file.filename,
+        size=file.size,
+        cid=None,
+        origin=ORIGIN,
+        stored_at=time.time(),
+    )
     catalog.put_archive(record).result()
 
 

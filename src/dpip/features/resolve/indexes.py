@@ -71,8 +71,21 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
     node = _optional_node(loaded, options, for_store=True)
     # A node that started by itself ignores pip's variables; any other has another shell's.
     if node is not None and node.has_default_index():
-        return DefaultIndex(node.upstream_url, connection, extra, links, node, is_upstream=True)
-    return DefaultIndex(upstream_of(loaded).index_url, connection, extra, links, node)
+        return DefaultIndex(
+            index_url=node.upstream_url,
+            connection=connection,
+            extra_index_urls=extra,
+            find_links=links,
+            node=node,
+            is_upstream=True,
+        )
+    return DefaultIndex(
+        index_url=upstream_of(loaded).index_url,
+        connection=connection,
+        extra_index_urls=extra,
+        find_links=links,
+        node=node,
+    )
 
 
 def _connection(options: ResolveOptions) -> ConnectionSettings:

@@ -136,7 +136,12 @@ def _take_names(state: State, returned: Receipt, own: Receipt) -> None:
         # With this entry, an earlier receipt of another member does not bring the name back.
         with state.transaction() as database:
             detail = "made public before a restore; not repeated here"
-            owner_log.add_entry(database, LoggedStep(at, Step.UNROUTE, pattern, _AUTHOR, detail))
+            owner_log.add_entry(
+                database,
+                LoggedStep(
+                    at=at, step=Step.UNROUTE, subject=pattern, author=_AUTHOR, detail=detail
+                ),
+            )
 
 
 def _take_rulings(state: State, policy: GuardPolicy, returned: Receipt) -> None:
@@ -173,7 +178,10 @@ def _take_revocations(state: State, returned: Receipt, own: Receipt) -> None:
         with state.transaction() as database:
             database.execute("DELETE FROM tokens WHERE id=?", (token_id,))
             at = returned.revoked[token_id]
-            owner_log.add_entry(database, LoggedStep(at, Step.REVOKE, token_id, _AUTHOR, name))
+            owner_log.add_entry(
+                database,
+                LoggedStep(at=at, step=Step.REVOKE, subject=token_id, author=_AUTHOR, detail=name),
+            )
 
 
 def _note_settings(state: State, returned: Receipt, own: Receipt) -> None:

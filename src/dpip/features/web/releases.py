@@ -118,10 +118,10 @@ class ReleaseReader:
             return None
         versions = [
             VersionRow(
-                number,
-                (releases[number][0].upload_time or "")[:10],
-                any(file_key(file) in stored for file in releases[number]),
-                all(file.yanked is not None for file in releases[number]),
+                version=number,
+                date=(releases[number][0].upload_time or "")[:10],
+                is_stored=any(file_key(file) in stored for file in releases[number]),
+                is_yanked=all(file.yanked is not None for file in releases[number]),
             )
             for number in sorted(releases, key=_order, reverse=True)
         ]

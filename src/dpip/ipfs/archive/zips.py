@@ -319,7 +319,18 @@ def _entries(records: bytes, start: int, count: int, *, strict: bool) -> list[Ce
             if -1 in {size, packed, offset}:
                 raise InvalidArchive(f"zip member {name!r} has no zip64 sizes")
         central = slice(start + at, start + comment_at + comment)
-        found.append(CentralEntry(name, flags, method, crc, packed, size, offset, central))
+        found.append(
+            CentralEntry(
+                name=name,
+                flags=flags,
+                method=method,
+                crc=crc,
+                packed=packed,
+                size=size,
+                offset=offset,
+                central=central,
+            )
+        )
         at = comment_at + comment
     if at != len(records):
         raise InvalidArchive("zip central directory has data after its last member")
@@ -486,9 +497,15 @@ def _member(entry: CentralEntry, head: bytes, *, strict: bool) -> ZipMember:
             raise InvalidArchive(f"zip member {entry.name!r} has two headers that differ")
     start = entry.offset + stream
     return ZipMember(
-        entry.name, entry.method, entry.crc, entry.size, slice(entry.offset, start),
-        slice(start, start + entry.packed), after, entry.central,
-    )  # fmt: skip
+        name=entry.name,
+        method=entry.method,
+        crc=entry.crc,
+        content_size=entry.size,
+        local=slice(entry.offset, start),
+        stream=slice(start, start + entry.packed),
+        after=after,
+        central=entry.central,
+    )
 
 
 def descriptor(size: int, crc: int, packed: int, content: int) -> bytes:

@@ -43,7 +43,7 @@ _PARSING = threading.Semaphore(1)
 """Pages are decompressed and parsed one at a time: threads would only use more memory."""
 NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
-_ABSENT = CachedPage(None, None, 0, NOT_FOUND, NOT_FOUND)
+_ABSENT = CachedPage(etag=None, modified=None, fresh_until=0, digest=NOT_FOUND, record=NOT_FOUND)
 PRIVATE = "it is private, or routed to another index"
 
 
@@ -176,7 +176,9 @@ class ProjectPages:
                 return cached._replace(fresh_until=until)
             is_denied = response.status == 403 and bare.startswith(DENIES_UNKNOWN_NAMES)
             if response.status in {404, 410} or is_denied:
-                fresh = CachedPage(None, None, until, NOT_FOUND, NOT_FOUND)
+                fresh = CachedPage(
+                    etag=None, modified=None, fresh_until=until, digest=NOT_FOUND, record=NOT_FOUND
+                )
             elif response.status in {401, 403}:
                 return UnavailableFact("refused", f"{bare} responded with status {response.status}")
             elif response.status != 200:
@@ -224,8 +226,14 @@ def _read(
             record = page_parser.encode(page_parser.parse(body, kind, name, base, listed))
     if not page_parser.is_standard(kind):
         # `dpip install` must refuse such a page, and "not modified" would not show its type.
-        return CachedPage(None, None, until, digest, record)
-    return CachedPage(headers.get("etag"), headers.get("last-modified"), until, digest, record)
+        return CachedPage(etag=None, modified=None, fresh_until=until, digest=digest, record=record)
+    return CachedPage(
+        etag=headers.get("etag"),
+        modified=headers.get("last-modified"),
+        fresh_until=until,
+        digest=digest,
+        record=record,
+    )
 
 
 def page_url(index: str, name: str) -> str:

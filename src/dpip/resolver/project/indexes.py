@@ -58,9 +58,9 @@ def declared_indexes(
             is_explicit = row.get("explicit") or priority == "explicit"
             is_default = row.get("default") or priority == "default"
             yield DeclaredIndex(
-                tool,
-                name,
-                document.get(str, *keys, "url"),
+                tool=tool,
+                name=name,
+                url=document.get(str, *keys, "url"),
                 is_explicit=bool(is_explicit or (tool == "pipenv" and keys[-1])),
                 is_default=bool(is_default or (tool == "pdm" and name == "pypi")),
                 is_flat=row.get("format") == "flat" or row.get("type") == "find_links",

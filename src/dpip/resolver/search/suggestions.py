@@ -66,7 +66,11 @@ def without_requirements(request: ResolveRequest, bounds: tuple[Bound, ...]) -> 
         if (given.origin, str(given.requirement)) not in removed
     )
     is_smaller = 0 < len(kept) < len(request.requirements)
-    return [Change(replace(request, requirements=kept), "", "")] if is_smaller else []
+    return (
+        [Change(request=replace(request, requirements=kept), name="", text="")]
+        if is_smaller
+        else []
+    )
 
 
 def _with_similar_name(request: ResolveRequest, bound: Bound) -> Iterator[Change]:
@@ -76,7 +80,9 @@ def _with_similar_name(request: ResolveRequest, bound: Bound) -> Iterator[Change
             meant = replace(given, requirement=replace(given.requirement, name=name))
             changed = (*request.requirements[:place], meant, *request.requirements[place + 1 :])
             text = f"did you mean {name} ({given.origin})?"
-            yield Change(replace(request, requirements=changed), name, text, is_useful=True)
+            yield Change(
+                request=replace(request, requirements=changed), name=name, text=text, is_useful=True
+            )
 
 
 def _with_other_python(
@@ -105,7 +111,9 @@ def _with_other_python(
         python = f"{major}.{min(common, key=lambda minor: (abs(minor - here), minor))}"
         target = environment.with_python(request.target, python)
         text = f"use Python {python} (--python-version {python})"
-        yield Change(replace(request, target=target), names[0], text, is_useful=True)
+        yield Change(
+            request=replace(request, target=target), name=names[0], text=text, is_useful=True
+        )
 
 
 def _releases(
@@ -156,16 +164,20 @@ def _without_bound(request: ResolveRequest, bound: Bound) -> Iterator[Change]:
             word = "the constraint " if of_constraint else ""
             text = f"relax {word}{requirement.name}{requirement.specifier} ({given.origin})"
             if of_constraint:
-                yield Change(replace(request, constraints=changed), requirement.name, text)
+                yield Change(
+                    request=replace(request, constraints=changed), name=requirement.name, text=text
+                )
             else:
-                yield Change(replace(request, requirements=changed), requirement.name, text)
+                yield Change(
+                    request=replace(request, requirements=changed), name=requirement.name, text=text
+                )
 
 
 def _without_overrides(request: ResolveRequest, bound: Bound) -> Iterator[Change]:
     kept = tuple(each for each in request.overrides if each.requirement.name != bound.name)
     if len(kept) < len(request.overrides):
         text = f"remove the override of {bound.name}"
-        yield Change(replace(request, overrides=kept), bound.name, text)
+        yield Change(request=replace(request, overrides=kept), name=bound.name, text=text)
 
 
 def _without_obstacle(request: ResolveRequest, bound: Bound) -> Change:
@@ -173,23 +185,25 @@ def _without_obstacle(request: ResolveRequest, bound: Bound) -> Change:
     match bound.kind:
         case "date":
             text = "use a later --exclude-newer"
-            return Change(replace(request, exclude_newer=None), name, text)
+            return Change(request=replace(request, exclude_newer=None), name=name, text=text)
         case "format":
             text = f"allow all file types of {name} (--only-binary, --no-binary)"
             changed = replace(request, formats=FormatControl())
-            return Change(changed, name, text, is_useful=True)
+            return Change(request=changed, name=name, text=text, is_useful=True)
         case "early":
             text = f"allow pre-releases of {name} (--only-final)"
-            return Change(replace(request, releases=ReleaseControl()), name, text)
+            return Change(request=replace(request, releases=ReleaseControl()), name=name, text=text)
         case "hash":
             freed = tuple(_unhashed(given, name) for given in request.requirements)
             changed = replace(request, requirements=freed, require_hashes=False)
-            return Change(changed, name, f"check the hashes of {name}")
+            return Change(request=changed, name=name, text=f"check the hashes of {name}")
         case _:
             line = f"{name}=={bound.versions[0]}"
             pin = UserRequirement(Requirement(name, f"=={bound.versions[0]}"))
             changed = replace(request, constraints=(*request.constraints, pin))
-            return Change(changed, name, f"require the yanked version with {line}")
+            return Change(
+                request=changed, name=name, text=f"require the yanked version with {line}"
+            )
 
 
 def _unhashed(given: UserRequirement, name: str) -> UserRequirement:

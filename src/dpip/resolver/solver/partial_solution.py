@@ -59,7 +59,14 @@ class PartialSolution:
 
     def _append(self, package: Package, granted: Versions, cause: Incompatibility | None) -> None:
         remaining = self.remaining[package] & granted
-        step = Assignment(len(self._trail), self.level, package, granted, remaining, cause)
+        step = Assignment(
+            position=len(self._trail),
+            level=self.level,
+            package=package,
+            granted=granted,
+            remaining=remaining,
+            cause=cause,
+        )
         self._trail.append(step)
         self._chains[package].append(step)
         self.remaining[package] = remaining

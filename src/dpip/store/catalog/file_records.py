@@ -111,17 +111,17 @@ def to_record(project: str, file: File, index_url: str = OWN_INDEX) -> FileRecor
     """Return the record of a file on the page of a project."""
     others = sorted(f"{name}={digest}" for name, digest in file.hashes.items() if name != "sha256")
     return FileRecord(
-        file_key(file),
-        file.filename,
-        project,
-        file.url,
-        file.sha256,
-        file.size if (file.size or 0) < 2**63 else None,
-        UNREADABLE if file.unreadable else (file.core_metadata or {}).get("sha256"),
-        file.core_metadata is not None,
-        file.provenance,
-        " ".join(others),
-        index_url,
+        key=file_key(file),
+        filename=file.filename,
+        project=project,
+        url=file.url,
+        sha256=file.sha256,
+        size=file.size if (file.size or 0) < 2**63 else None,
+        metadata_sha256=UNREADABLE if file.unreadable else (file.core_metadata or {}).get("sha256"),
+        sidecar=file.core_metadata is not None,
+        provenance=file.provenance,
+        other_hashes=" ".join(others),
+        index_url=index_url,
     )
 
 

@@ -273,6 +273,13 @@ class Sync:
         # Its name alone proves nothing. A damaged file is downloaded again.
         if sha256 != file.sha256:
             return False
-        record = ArchiveRecord(sha256, file.filename, stored.size, cid, "disk", self._now())
+        record = ArchiveRecord(
+            sha256=sha256,
+            filename=file.filename,
+            size=stored.size,
+            cid=cid,
+            origin="disk",
+            stored_at=self._now(),
+        )
         await asyncio.wrap_future(self._catalog.put_archive(record, file))
         return True
