@@ -163,9 +163,8 @@ def test_the_commands_of_the_core_load_without_the_table_and_the_features() -> N
     modules = {name: module for name, (module, _) in command_table.COMMANDS.items()}
     of_core = {module for module in modules.values() if module.startswith("cli.")}
     assert modules["store verify"] in of_core
-    lines = ["import sys"]
-    for forbidden in ("command_table", "compose", "features"):
-        lines.append(f"sys.modules['dpip.{forbidden}'] = None")
+    forbidden = ("command_table", "compose", "features")
+    lines = ["import sys", *(f"sys.modules['dpip.{name}'] = None" for name in forbidden)]
     lines += [f"import dpip.{module}" for module in ("cli.main", "cli.commands.pip", *of_core)]
     subprocess.run([sys.executable, "-c", "\n".join(lines)], check=True)
 

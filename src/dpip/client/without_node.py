@@ -19,7 +19,6 @@ from dpip.client.tool_settings import (
     ToolSettings,
     own_proxy,
 )
-from dpip.store.routing_table import has_rules
 
 if TYPE_CHECKING:
     from dpip.client.command_files import ToolCommand
@@ -110,4 +109,7 @@ def may_go_without_node(loaded: Settings, additions: ToolAdditions, error: DpipE
 
 def home_has_rules(loaded: Settings, additions: ToolAdditions) -> bool:
     """Return whether tools must not bypass the node of a home."""
+    # Most commands never get here, and this loads msgspec and the model of the index protocol.
+    from dpip.store.routing_table import has_rules  # noqa: PLC0415
+
     return has_rules(loaded.home) or any(check(loaded) for check in additions.rule_checks())
