@@ -13,17 +13,21 @@ Those texts may be a stranger's. A pattern that reads far ahead therefore matche
 nothing there, with an empty group: otherwise it would read the same text again from the next start.
 """
 
+from __future__ import annotations
+
 import re
 import threading
-from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
 from dpip.base.http.urls import index_root, origin, without_credentials
 from dpip.client.command_files import CommandFiles, ToolCommand, read_text, valid_hashes
 from dpip.client.lock_files import LockText
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
 
 MAX_LINK_PAGES = 32
 _ARCHIVE = r"\.(?:whl|zip|tar|tar\.gz|tgz|tar\.bz2|tar\.xz)"

@@ -256,7 +256,9 @@ class DeletedFiles:
         # Not the URL in the lock file: others who ask for that must not get what the lock says.
         root = index_url.removesuffix(UNVERIFIED) or self._index.upstream.root
         url = f"{root}{name}{CLAIMED}{sha256}/{filename}"
-        record = FileRecord(sha256, filename, name, url, sha256, index_url=index_url)
+        record = FileRecord(
+            key=sha256, filename=filename, project=name, url=url, sha256=sha256, index_url=index_url
+        )
         # A lock file must not block a listed file by giving its hash another name.
         if quarantine is not None and not catalog.lists(name, sha256):
             # The index may have deleted it during the quarantine, even if that has ended since.
