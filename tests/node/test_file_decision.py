@@ -23,8 +23,8 @@ from dpip.node.relay.files.model import (
     LastDownload,
     Listing,
     Lookup,
-    Source,
-    Way,
+    SourceKind,
+    WayIn,
 )
 from dpip.simple.repository import FileNotFound
 from dpip.store.catalog.file_records import OWN_INDEX, OWNER_URLS, UNVERIFIED, FileRecord
@@ -79,12 +79,12 @@ def listed(file: FileRecord, trust: ClaimDecision = ClaimDecision.USE) -> Facts:
     return {"listing": Listing(file=file, trust=trust)}
 
 
-LOCK: Facts = {"way": Way.INDEX, "sha256": SHA256}
-PAGE: Facts = {"way": Way.INDEX, "has_read_page": True}
-DIRECT: Facts = {"way": Way.DIRECT_URL}
-PLAIN_UV: Facts = {"way": Way.PYPI}
-IMAGE: Facts = {"way": Way.LISTED_HOST}
-MEMBER: Facts = {"way": Way.MEMBER, "sha256": SHA256}
+LOCK: Facts = {"way": WayIn.INDEX, "sha256": SHA256}
+PAGE: Facts = {"way": WayIn.INDEX, "has_read_page": True}
+DIRECT: Facts = {"way": WayIn.DIRECT_URL}
+PLAIN_UV: Facts = {"way": WayIn.PYPI}
+IMAGE: Facts = {"way": WayIn.LISTED_HOST}
+MEMBER: Facts = {"way": WayIn.MEMBER, "sha256": SHA256}
 
 UPSTREAM: Facts = {"is_at_default_host": True, **listed(OF_UPSTREAM)}
 PYPI: Facts = UPSTREAM | {
@@ -179,7 +179,7 @@ EXPECTED = {(situation, way): plan for situation, way, plan in ROWS}
 @pytest.mark.parametrize("situation", SITUATIONS)
 def test_each_way_in_each_situation(situation: str, way: str) -> None:
     facts = SITUATIONS[situation] | WAYS[way]
-    if facts["way"] is Way.LISTED_HOST and facts.get("is_at_pypi"):
+    if facts["way"] is WayIn.LISTED_HOST and facts.get("is_at_pypi"):
         facts |= PLAIN_UV
     if not facts["way"].has_proxy:
         # These callers' credentials are dropped. But the owner may have stored the file with some.
@@ -343,7 +343,7 @@ ANY_FACTS = st.fixed_dictionaries(
     {field.name: st.booleans() for field in fields(FileQuery) if field.type == "bool"}
     | {name: st.booleans() for name in (*sorted(AT_HAND), "is_hash_refuted", "is_closed")}
     | dict[str, st.SearchStrategy[Any]](
-        way=st.sampled_from(Way),
+        way=st.sampled_from(WayIn),
         sha256=st.sampled_from(["", SHA256]),
         digest_key=st.sampled_from(["", "blake2b-0"]),
         indexes=st.sampled_from([(), (EXTRA,)]),
@@ -359,13 +359,13 @@ def test_in_any_situation(facts: Facts) -> None:
     plan, _ = run(facts)
     assert plan.reason
     if facts["is_private"] or (plan.download and plan.download.audience is Audience.OWNER):
-        assert Source.PEERS not in plan.sources
+        assert SourceKind.PEERS not in plan.sources
     if facts["is_offline"]:
-        assert Source.HOST not in plan.sources
+        assert SourceKind.HOST not in plan.sources
     if not facts["way"].has_proxy:
-        assert Source.TOOL not in plan.sources
-        assert not (facts["is_copy_private"] and Source.STORE in plan.sources)
-        assert not (facts["is_private"] and Source.HOST in plan.sources)
+        assert SourceKind.TOOL not in plan.sources
+        assert not (facts["is_copy_private"] and SourceKind.STORE in plan.sources)
+        assert not (facts["is_private"] and SourceKind.HOST in plan.sources)
 
 
 WITHOUT_CHECK = {

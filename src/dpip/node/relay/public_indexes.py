@@ -30,7 +30,7 @@ from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
 from dpip.node.relay.files.decision import NOT_RELAYED
-from dpip.node.relay.files.model import Way
+from dpip.node.relay.files.model import WayIn
 from dpip.node.relay.host_links import relative_prefix
 from dpip.node.relay.pages import PageAddress, is_anonymous
 from dpip.node.relay.responses import encoded, relayed, with_notes
@@ -113,7 +113,7 @@ class PublicIndexes:
             return await self._file_of_pypi(http, own) if has_digest else None
         request = await self._request(http, sha256)
         if request is not None and request.project:
-            way = Way.MEMBER if sha256 else Way.LISTED_HOST
+            way = WayIn.MEMBER if sha256 else WayIn.LISTED_HOST
             answer = self._files.answer if own.is_reader else self._file_for_stranger
             return await answer(request, way, own)
         if sha256:
@@ -200,10 +200,10 @@ class PublicIndexes:
             return None
         # Pages are stored when the node is idle, which it is not while it sends a file.
         resources(http).enter_context(self._writes.answering())
-        return await self._files.answer(request, Way.PYPI, own)
+        return await self._files.answer(request, WayIn.PYPI, own)
 
     async def _file_for_stranger(
-        self, request: AnonymousRequest, way: Way, own: HostPaths
+        self, request: AnonymousRequest, way: WayIn, own: HostPaths
     ) -> Response | None:
         """Return a file. For a private project, the answer is that for an unknown one."""
         name = request.project

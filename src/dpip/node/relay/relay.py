@@ -30,7 +30,7 @@ from dpip.node.default_indexes import project_in_json_api
 from dpip.node.extended_pages import ExtendedPages
 from dpip.node.private_index import PrivateIndex, require_login
 from dpip.node.relay.errors import NotForPackages, OtherSource
-from dpip.node.relay.files.model import Way
+from dpip.node.relay.files.model import WayIn
 from dpip.node.relay.host_links import writes_no_lock
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
 from dpip.node.relay.tool_request import ToolRequest
@@ -156,9 +156,9 @@ class Relay:
             if path := source.path_of(f"{request.context.scheme}://{request.location}"):
                 return await self._for_named_source(request.http, source, path)
         if request.context.is_direct:
-            return await self.files.answer(request, Way.DIRECT_URL, self.own)
+            return await self.files.answer(request, WayIn.DIRECT_URL, self.own)
         if request.project:
-            return await self.files.answer(request, Way.INDEX, self.own)
+            return await self.files.answer(request, WayIn.INDEX, self.own)
         if (address := self.pages.address_in(request)) is not None:
             return await self._page_or_snapshot(request, address)
         if project := project_in_json_api(request.location):

@@ -37,8 +37,8 @@ from dpip.node.relay.files.model import (
     FilePlan,
     HashSource,
     Lookup,
-    Source,
-    Way,
+    SourceKind,
+    WayIn,
 )
 from dpip.simple.model import is_valid_filename
 from dpip.simple.repository import FileNotFound, NotStored
@@ -59,17 +59,17 @@ def decide(query: FileQuery, known: FileState) -> FilePlan | Lookup:
     if known.refusal is not None:
         return _refuse(known.refusal)
     if query.way.has_proxy and (reason := _why_own_index(query)):
-        return FilePlan(steps=(Source.OWN_INDEX, *_snapshots(query)), reason=reason)
+        return FilePlan(steps=(SourceKind.OWN_INDEX, *_snapshots(query)), reason=reason)
     match query.way:
-        case Way.INDEX:
+        case WayIn.INDEX:
             return _of_index(query, known)
-        case Way.DIRECT_URL:
+        case WayIn.DIRECT_URL:
             return _of_direct_url(query, known)
-        case Way.PYPI:
+        case WayIn.PYPI:
             return _of_pypi(query, known)
-        case Way.LISTED_HOST:
+        case WayIn.LISTED_HOST:
             return _of_listed_host(query, known)
-        case Way.MEMBER:
+        case WayIn.MEMBER:
             return _for_member(query, known)
 
 
@@ -154,7 +154,7 @@ def _by_digest(query: FileQuery, known: FileState) -> FilePlan | Lookup | None:
     download = _download(query, file, HashSource.URL)
     # The page may lead to another copy. It also shows whether the SHA-256 is blocked, before a
     # tool may ask the host. And a stranger must get the error that a private name would get.
-    steps = download, Source.PAGE
+    steps = download, SourceKind.PAGE
     return replace(_plan(query, download), steps=steps, fetches_page_later=True)
 
 
@@ -196,7 +196,7 @@ def _listed(query: FileQuery, listing: Listing) -> FilePlan:
     plan = _plan(query, download)
     if listing.trust is ClaimDecision.REVALIDATE:
         # The host may have replaced the file. In an outage, the stored copy is better than none.
-        return replace(plan, steps=(download, Source.STALE_COPY, *plan.steps[1:]))
+        return replace(plan, steps=(download, SourceKind.STALE_COPY, *plan.steps[1:]))
     return plan
 
 
@@ -222,7 +222,7 @@ def _unlisted(query: FileQuery) -> FilePlan:
         # PyPI must not learn a private name, nor send a stranger's file under it.
         return _refuse(FileNotFound(f"{query.project!r} has another source than the public index"))
     # A tool may have kept an extra index's page from before the name was private.
-    is_chosen = query.way is Way.DIRECT_URL or query.has_explicit_index
+    is_chosen = query.way is WayIn.DIRECT_URL or query.has_explicit_index
     if query.is_private and not is_chosen and query.route not in query.indexes:
         return _refuse(FileNotFound(f"{query.project!r} has another source than this index"))
     return _leave_to_tool(query, "no page lists it")
@@ -264,18 +264,18 @@ def _of_pypi(query: FileQuery, known: FileState) -> FilePlan | Lookup:
     is_pypi_itself = query.has_pypi_upstream and not query.is_replaced
     if is_pypi_itself and (decision := _by_digest(query, known)):
         return decision
-    return FilePlan(steps=(Source.OWN_INDEX,), reason="the node's own index answers for PyPI")
+    return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="the node's own index answers for PyPI")
 
 
 def _of_listed_host(query: FileQuery, known: FileState) -> FilePlan | Lookup:
     if Lookup.NAME not in known.done:
         return Lookup.NAME
     if query.is_private or known.is_closed:
-        return FilePlan(steps=(Source.OWN_INDEX,), reason="its project has another source")
+        return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="its project has another source")
     # Upstream may be on this host too, perhaps beside other indexes.
     may_be_upstreams = known.is_on_upstreams_page or query.is_restricted or query.is_replaced
     if query.is_at_default_host and may_be_upstreams:
-        return FilePlan(steps=(Source.OWN_INDEX,), reason="it may be a file of upstream")
+        return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="it may be a file of upstream")
     # The page comes first, because it may end a quarantine.
     for lookup in (Lookup.PAGE, Lookup.BLOCK):
         if lookup not in known.done:
@@ -302,7 +302,7 @@ def _for_member(query: FileQuery, known: FileState) -> FilePlan | Lookup:
     asks_own_index = query.is_at_default_host and not query.is_restricted
     if asks_own_index and query.is_replaced:
         reason = "the node's own index takes the place of its index"
-        return FilePlan(steps=(Source.OWN_INDEX,), reason=reason)
+        return FilePlan(steps=(SourceKind.OWN_INDEX,), reason=reason)
     # The own index checks blocks itself, and knows when a quarantine has ended.
     if not asks_own_index and Lookup.BLOCK not in known.done:
         return Lookup.BLOCK
@@ -311,7 +311,7 @@ def _for_member(query: FileQuery, known: FileState) -> FilePlan | Lookup:
         query, file, HashSource.CALLER, must_ask_host=_must_hide_copy(query, known)
     )
     plan = _plan(query, download)
-    return replace(plan, steps=(Source.OWN_INDEX, download)) if asks_own_index else plan
+    return replace(plan, steps=(SourceKind.OWN_INDEX, download)) if asks_own_index else plan
 
 
 # Who may have it?
@@ -372,14 +372,14 @@ def _audience(query: FileQuery, file: FileRecord) -> Audience:
 def _download(
     query: FileQuery, file: FileRecord, hash_source: HashSource, *, must_ask_host: bool = False
 ) -> Download:
-    sources = [] if must_ask_host else [Source.STORE]
+    sources = [] if must_ask_host else [SourceKind.STORE]
     if not _why_no_peers(query, file, must_ask_host=must_ask_host):
-        sources.append(Source.PEERS)
+        sources.append(SourceKind.PEERS)
     if not query.is_offline:
-        sources.append(Source.HOST)
+        sources.append(SourceKind.HOST)
     is_by_hash = hash_source in {HashSource.CALLER, HashSource.URL}
     # What upstream says about a file, such as that it is deleted, is with the node's own index.
-    is_upstreams = is_by_hash and query.is_at_default_host and query.way is not Way.MEMBER
+    is_upstreams = is_by_hash and query.is_at_default_host and query.way is not WayIn.MEMBER
     return Download(
         file=file,
         hash_source=hash_source,
@@ -388,10 +388,10 @@ def _download(
         index_url=file.index_url,
         rules_of=OWN_INDEX if is_upstreams else file.index_url,
         # Others can read the node's own index, so it must not get what only this caller may have.
-        as_node=query.way is Way.PYPI or has_other_credentials(query, file),
+        as_node=query.way is WayIn.PYPI or has_other_credentials(query, file),
         # `dpip resolve` and its kind go on with the store, and the response for a direct URL says
         # what is stored about it. Only a plain install can have the file before it is stored.
-        may_store_later=is_by_hash and query.way is Way.INDEX and not query.is_own_command,
+        may_store_later=is_by_hash and query.way is WayIn.INDEX and not query.is_own_command,
     )
 
 
@@ -411,23 +411,23 @@ def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) ->
 
 def _plan(query: FileQuery, download: Download) -> FilePlan:
     reason = download.hash_source.value
-    must_ask_host = Source.STORE not in download.sources
+    must_ask_host = SourceKind.STORE not in download.sources
     if why := _why_no_peers(query, download.file, must_ask_host=must_ask_host):
         reason += f"; {why}"
     elif must_ask_host:
         reason += "; the stored copy is not known to be from this URL"
     # The host may want credentials, or be slower than the node's time-out.
     may_fall_back = query.way.has_proxy and not query.is_offline
-    fallbacks = (*_snapshots(query), Source.TOOL) if may_fall_back else ()
+    fallbacks = (*_snapshots(query), SourceKind.TOOL) if may_fall_back else ()
     return FilePlan(steps=(download, *fallbacks), reason=reason)
 
 
-def _snapshots(query: FileQuery) -> tuple[Source, ...]:
-    return (Source.SNAPSHOT,) if query.has_snapshots and query.way.has_proxy else ()
+def _snapshots(query: FileQuery) -> tuple[SourceKind, ...]:
+    return (SourceKind.SNAPSHOT,) if query.has_snapshots and query.way.has_proxy else ()
 
 
 def _leave_to_tool(query: FileQuery, reason: str) -> FilePlan:
-    return FilePlan(steps=(*_snapshots(query), Source.TOOL), reason=reason)
+    return FilePlan(steps=(*_snapshots(query), SourceKind.TOOL), reason=reason)
 
 
 def _missing_offline(query: FileQuery) -> FilePlan:

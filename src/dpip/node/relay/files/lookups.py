@@ -10,7 +10,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, origin
 from dpip.ipfs.archive import is_sha256
 from dpip.node.relay.errors import NotForPackages
-from dpip.node.relay.files.model import FileQuery, FileState, LastDownload, Lookup, Way
+from dpip.node.relay.files.model import FileQuery, FileState, LastDownload, Lookup, WayIn
 from dpip.node.relay.host_links import FOLLOWED_FILES
 from dpip.simple.repository import FileNotFound
 from dpip.store.catalog.digest_paths import DigestPath
@@ -44,7 +44,7 @@ class FileLookups:
     direct_urls: DirectUrls
     has_bucket: bool
 
-    def query(self, request: ToolRequest, way: Way) -> FileQuery:
+    def query(self, request: ToolRequest, way: WayIn) -> FileQuery:
         """Return a request in the terms of the decision. Call `DefaultIndexes.load` before."""
         index, defaults = self.index, self.defaults
         context = request.context
@@ -160,7 +160,7 @@ class FileLookups:
         if query.is_private:
             return known  # not even a closed index hears of the name
         is_listed = False
-        if query.is_at_default_host and query.way is Way.LISTED_HOST:
+        if query.is_at_default_host and query.way is WayIn.LISTED_HOST:
             urls = await asyncio.to_thread(self.catalog.file_urls, query.project)
             is_listed = request.is_for(urls.get(query.filename, ""))
         is_closed = not await self.index.may_ask(query.project, "")

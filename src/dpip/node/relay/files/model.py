@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 
-class Way(enum.Enum):
+class WayIn(enum.Enum):
     """How a request has come in."""
 
     INDEX = "a tool behind the proxy has the URL from an index or from a lock file"
@@ -26,14 +26,14 @@ class Way(enum.Enum):
     @property
     def has_proxy(self) -> bool:
         """Whether the caller is a command of the owner, which can also ask the host itself."""
-        return self in {Way.INDEX, Way.DIRECT_URL}
+        return self in {WayIn.INDEX, WayIn.DIRECT_URL}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FileQuery:
     """A request for a file, with what the node's settings say about its host and its project."""
 
-    way: Way
+    way: WayIn
     url: str
     """As the caller has quoted it."""
     filename: str
@@ -177,7 +177,7 @@ class Audience(enum.StrEnum):
     OWNER = "the owner"
 
 
-class Source(enum.StrEnum):
+class SourceKind(enum.StrEnum):
     """Where a file can come from."""
 
     STORE = "store"
@@ -205,7 +205,7 @@ class Download:
     """Its key is the hash. Its index says under which audience the catalog keeps it."""
     hash_source: HashSource
     audience: Audience
-    sources: tuple[Source, ...]
+    sources: tuple[SourceKind, ...]
     """Some of STORE, PEERS and HOST, in this order."""
     index_url: str
     """The index of the catalog whose metadata counts."""
@@ -222,7 +222,7 @@ class Download:
 class FilePlan:
     """How a request is answered: by the first of the `steps` that has the file."""
 
-    steps: tuple[Download | Source, ...]
+    steps: tuple[Download | SourceKind, ...]
     reason: str
     error: DpipError | None = None
     """What the caller gets if no step has the file, or an error of its own."""
@@ -234,9 +234,9 @@ class FilePlan:
         return next((step for step in self.steps if isinstance(step, Download)), None)
 
     @property
-    def sources(self) -> list[Source]:
+    def sources(self) -> list[SourceKind]:
         """All sources, in the order in which they are asked."""
-        sources: list[Source] = []
+        sources: list[SourceKind] = []
         for step in self.steps:
             sources += step.sources if isinstance(step, Download) else [step]
         return sources

@@ -18,7 +18,7 @@ from dpip.cache.files.hits import counting_hits
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.files.decision import decide
 from dpip.node.relay.files.file_claims import ClaimDecision
-from dpip.node.relay.files.model import Download, HashSource, Lookup, Source, Way
+from dpip.node.relay.files.model import Download, HashSource, Lookup, SourceKind, WayIn
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -78,7 +78,7 @@ class RelayedFiles:
     connections: ToolConnections
     _of_indexes: dict[str, Files] = field(default_factory=dict)
 
-    async def answer(self, request: ToolRequest, way: Way, own: HostPaths) -> Response:
+    async def answer(self, request: ToolRequest, way: WayIn, own: HostPaths) -> Response:
         """Return a file. `own` is the node's own index, as the caller may see it.
 
         Raises NotForPackages to have the proxy ask the host itself.
@@ -103,22 +103,22 @@ class RelayedFiles:
         raise error or FileNotFound(f"no source has {request.filename}")
 
     async def _take(
-        self, step: Download | Source, job: _Job, error: DpipError | None
+        self, step: Download | SourceKind, job: _Job, error: DpipError | None
     ) -> Response | DpipError | None:
         """Take a step after the `error` of those before. None means that it does not apply."""
         match step:
             case Download():
                 return await self._from_cache(job, step)
-            case Source.OWN_INDEX:
+            case SourceKind.OWN_INDEX:
                 return await self._from_own_index(job)
-            case Source.STALE_COPY:
+            case SourceKind.STALE_COPY:
                 return await self._from_stale_copy(job, error)
-            case Source.SNAPSHOT:
+            case SourceKind.SNAPSHOT:
                 return await self.snapshots.file(job.request)
-            case Source.PAGE:
+            case SourceKind.PAGE:
                 query = replace(job.query, digest_key="")
                 return await self._answer(job.request, job.own, query, job.known)
-            case Source.TOOL:
+            case SourceKind.TOOL:
                 reason = job.plan.reason if error is None else error.message
                 log.info("%s is left to its host, and not stored: %s", job.request.filename, reason)
                 raise NotForPackages(reason)
@@ -128,7 +128,7 @@ class RelayedFiles:
         # Not `request.location`, which may name a decoy. The own index has decoys of its own.
         asked = job.own.request(job.request.http, job.request.original_location)
         filename = asked.location.rpartition("/")[2]
-        if job.query.way is Way.MEMBER:
+        if job.query.way is WayIn.MEMBER:
             try:
                 return await job.own.serve_file(asked.http, job.query.sha256, job.request.filename)
             except FileNotFound as error:
@@ -159,7 +159,7 @@ class RelayedFiles:
         except NotStored as error:
             # The host is gone for good: the tool would only wait for it. And the hash is known, so
             # no other file of this name may take its place.
-            if has_proxy and Source.STORE in download.sources:
+            if has_proxy and SourceKind.STORE in download.sources:
                 raise
             return error
         except (FileNotFound, UpstreamUnavailable, ForbiddenAddress) as error:
@@ -186,8 +186,8 @@ class RelayedFiles:
             self.index.files_of(file.project)
             if download.as_node
             else self.connections.client(request),
-            uses_store=Source.STORE in download.sources,
-            asks_peers=Source.PEERS in download.sources,
+            uses_store=SourceKind.STORE in download.sources,
+            asks_peers=SourceKind.PEERS in download.sources,
             relays_metadata=download.relays_metadata,
             waiter=Waiter.COMMAND if download.may_store_later else Waiter.CLIENT,
             reason=str(job.plan),
