@@ -255,9 +255,9 @@ def check_format(home: Path) -> None:
         **{paths.published_index(name): PUBLISHED_INDEX_FORMAT for name in paths.published_names()},
     }
     for path, oldest in formats.items():
-        if 0 < (found := _format_of(path)) < oldest:
+        if 0 < (version := _format_of(path)) < oldest:
             raise HomeTooOld(
-                f"{path} has format {found}, but this release reads none before {oldest}"
+                f"{path} has format {version}, but this release reads none before {oldest}"
             )
 
 

@@ -58,11 +58,11 @@ def parse_seconds(text: str) -> float:
 
 def cluster_address(text: str) -> tuple[str, int | None]:
     """Return host and port of the setting `cluster`; None means `peer_port`. Raises UsageError."""
-    found = re.fullmatch(r"(http://)?([\w.-]+|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?/?", text)
-    if found is None or int(found[3] or 0) > 65535:
+    match = re.fullmatch(r"(http://)?([\w.-]+|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?/?", text)
+    if match is None or int(match[3] or 0) > 65535:
         hint = "use a name such as dpip.example, or a URL such as http://dpip.example:4749"
         raise UsageError("not a DNS name or an http URL", hint=hint)
-    return found[2].strip("[]"), int(found[3]) if found[3] else 80 if found[1] else None
+    return match[2].strip("[]"), int(match[3]) if match[3] else 80 if match[1] else None
 
 
 _ON = frozenset({"1", "true", "yes", "on"})
@@ -375,9 +375,9 @@ def from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 
 def origins(home: Path) -> dict[str, str]:
     """Return where the value of each setting comes from: "environment", "file" or "default"."""
-    found = dict.fromkeys(names(), "default")
-    found |= dict.fromkeys(from_file(Home(home).config), "file")
-    return found | dict.fromkeys(from_environment(os.environ), "environment")
+    origins = dict.fromkeys(names(), "default")
+    origins |= dict.fromkeys(from_file(Home(home).config), "file")
+    return origins | dict.fromkeys(from_environment(os.environ), "environment")
 
 
 def from_file(path: Path) -> dict[str, Any]:

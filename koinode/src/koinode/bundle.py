@@ -115,7 +115,7 @@ def in_utc(time: datetime) -> datetime:
 def plain_contents(contents: Any) -> dict[str, Any]:
     """Return `contents` as a dict of JSON values, as a peer will decode it."""
     dumped = contents.model_dump(mode="json") if hasattr(contents, "model_dump") else contents
-    found = msgspec.json.decode(wire_form(dumped))
-    if not isinstance(found, dict):
+    decoded = msgspec.json.decode(wire_form(dumped))
+    if not isinstance(decoded, dict):
         raise InvalidContents("contents must be a JSON object")
-    return found
+    return decoded

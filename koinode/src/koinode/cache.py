@@ -228,8 +228,8 @@ class Cache:
             source: The RID of the node that first sent the objects.
             rid_types: RID classes, such as `KoiNetNode`; if it is empty, so is the result.
         """
-        found = self.scan("rid, source", rid_types)
-        return [RID.from_string(rid) for rid, introducer in found if introducer == str(source)]
+        rows = self.scan("rid, source", rid_types)
+        return [RID.from_string(rid) for rid, introducer in rows if introducer == str(source)]
 
     def scan(
         self,

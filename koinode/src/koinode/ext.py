@@ -44,9 +44,9 @@ class Effector:
         Raises LookupError if no function is registered for the type.
         """
         cache = self.cache if hit_cache else None
-        found = None if cache is None or refresh else cache.read(rid)
-        if found is not None:
-            return found
+        result = None if cache is None or refresh else cache.read(rid)
+        if result is not None:
+            return result
         kind = str(type(rid))
         if kind not in self._functions:
             raise LookupError(f"no function dereferences {kind}")

@@ -77,10 +77,10 @@ class Page(msgspec.Struct, frozen=True):
     @classmethod
     def read(cls, contents: dict[str, Any]) -> Page:
         """Parse the contents that a peer sent. Raises InvalidContents."""
-        found = convert(contents, cls)
-        if len(found.changed) + len(found.forgotten) > 10 * ROWS:
+        page = convert(contents, cls)
+        if len(page.changed) + len(page.forgotten) > 10 * ROWS:
             raise InvalidContents("the journal page is too long")
-        return found
+        return page
 
 
 class Journal:

@@ -137,10 +137,10 @@ class KnowledgeObject(WireModel):
 
 def received(events: Iterable[Event], sender: KoiNetNode | None) -> list[KnowledgeObject]:
     """Convert events from another node to knowledge objects."""
-    found = [KnowledgeObject.from_event(event, KnowledgeSource.External) for event in events]
-    for kobj in found:
+    objects = [KnowledgeObject.from_event(event, KnowledgeSource.External) for event in events]
+    for kobj in objects:
         kobj.sender = sender
-    return found
+    return objects
 
 
 _FIELDS = tuple(field.name for field in fields(KnowledgeObject))

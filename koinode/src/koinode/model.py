@@ -66,8 +66,8 @@ class WireModel:
             indent: Spaces for each level; None for a single line.
             exclude_none: Whether to leave out fields whose value is None.
         """
-        found = wire_form(self.model_dump(exclude_none=exclude_none))
-        return (found if indent is None else msgspec.json.format(found, indent=indent)).decode()
+        encoded = wire_form(self.model_dump(exclude_none=exclude_none))
+        return (encoded if indent is None else msgspec.json.format(encoded, indent=indent)).decode()
 
     @classmethod
     def model_validate(cls, value: Any) -> Self:
@@ -134,15 +134,15 @@ def fast_members(kind: type[E]) -> type[E]:
 
 def _without_none(plain: dict[str, Any]) -> dict[str, Any]:
     """Remove fields that are None from models, but not from contents."""
-    found: dict[str, Any] = {}
+    kept: dict[str, Any] = {}
     for name, value in plain.items():
         if isinstance(value, dict) and name != "contents":
-            found[name] = _without_none(value)
+            kept[name] = _without_none(value)
         elif isinstance(value, list):
-            found[name] = [_without_none(v) if isinstance(v, dict) else v for v in value]
+            kept[name] = [_without_none(v) if isinstance(v, dict) else v for v in value]
         elif value is not None:
-            found[name] = value
-    return found
+            kept[name] = value
+    return kept
 
 
 def read_rid(kind: type[Any], value: Any) -> Any:

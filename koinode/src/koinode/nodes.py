@@ -150,15 +150,15 @@ class BaseNode:
     @classmethod
     def _declared(cls, *, removed: bool = False) -> dict[str, Any]:
         """Return the components declared by the class and its bases."""
-        found: dict[str, Any] = {}
+        attributes: dict[str, Any] = {}
         for base in reversed(cls.__mro__):
             if base in {object, BaseNode}:
                 continue
-            found |= {name: value for name, value in vars(base).items() if name[:1] != "_"}
+            attributes |= {name: value for name, value in vars(base).items() if name[:1] != "_"}
         known = {"config_schema", "config", "knowledge_handlers"}
         return {
             name: value
-            for name, value in found.items()
+            for name, value in attributes.items()
             if name not in known and (removed or value is not None) and not _is_method(value)
         }
 
@@ -280,8 +280,8 @@ class BaseNode:
             if name not in after:
                 start = getattr(self._parts[name], "start", None)
                 needs = getattr(start, DEPENDS_ON, ())
-                found = [visit(need, (*above, name)) for need in needs]
-                after[name] = any(found)
+                needs_after = [visit(need, (*above, name)) for need in needs]
+                after[name] = any(needs_after)
             return after[name]
 
         for name in self._custom:

@@ -104,9 +104,9 @@ def document() -> dict[str, Any]:
 def _operation(schemas: dict[Any, Any], endpoint: _Endpoint) -> dict[str, Any]:
     _, title, text, request, answer, example = endpoint
     either = {"anyOf": [schemas[request], _ref("SignedEnvelope")]}
-    found = {"type": "null"} if answer is None else schemas[answer]
+    schema = {"type": "null"} if answer is None else schemas[answer]
     if answer is not None:
-        found = {"anyOf": [found, _ref("SignedEnvelope")]}
+        schema = {"anyOf": [schema, _ref("SignedEnvelope")]}
     return {
         "operationId": title.lower().replace(" ", "_"),
         "summary": title,
@@ -116,7 +116,7 @@ def _operation(schemas: dict[Any, Any], endpoint: _Endpoint) -> dict[str, Any]:
             "content": {"application/json": {"schema": either, "example": example}},
         },
         "responses": {
-            "200": _response("Success", found),
+            "200": _response("Success", schema),
             "400": _response("The signed message was refused", schemas[ErrorResponse]),
             "413": _response("The body is too large", _DETAIL),
             "422": _response("The body is malformed", _ref("ValidationError")),

@@ -123,11 +123,11 @@ class Outbox:
         return Batch(rows[0][0], rows[-1][0], [event for _, event in rows]) if rows else None
 
     def _waiting(self, target: RID, after: int, limit: int) -> list[tuple[int, bytes]]:
-        found: list[tuple[int, bytes]] = self._store.rows(
+        rows: list[tuple[int, bytes]] = self._store.rows(
             "SELECT seq, event FROM outbox WHERE target=? AND seq>? ORDER BY seq LIMIT ?",
             (str(target), after, limit),
         )
-        return found
+        return rows
 
     def failed(self, target: RID, now: datetime) -> timedelta:
         """Record that a target is unreachable; return for how long it has been."""

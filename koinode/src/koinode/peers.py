@@ -83,11 +83,11 @@ class Peers:
     def record(self, name: RID | str) -> Peer:
         """Return the record of a peer; create it if necessary."""
         with self._lock:
-            found = self._peers.get(name)
-            if found is None:
-                found = self._peers[name] = Peer()
+            peer = self._peers.get(name)
+            if peer is None:
+                peer = self._peers[name] = Peer()
                 self._evict()
-            return found
+            return peer
 
     def _evict(self) -> None:
         for name in list(self._peers)[: max(0, len(self._peers) - MAX_PEERS)]:
@@ -103,8 +103,8 @@ class Peers:
 
     def is_replaced(self, node: KoiNetNode | None) -> bool:
         """Return True if another node responds at this node's URL."""
-        found = None if node is None else self._peers.get(node)
-        return found is not None and found.state is PeerState.REPLACED
+        peer = None if node is None else self._peers.get(node)
+        return peer is not None and peer.state is PeerState.REPLACED
 
     def items(self) -> list[tuple[RID | str, Peer]]:
         """Return all records with their RID or URL."""

@@ -81,9 +81,9 @@ class RIDType(type):
             return kind
         if not _is_rid_lib(type(kind)):
             return cls.from_string(kind)
-        found = cls.from_string(str(kind))
-        kind.register(found)  # makes isinstance() and rid-lib's own checks accept our RIDs
-        return found
+        rid_type = cls.from_string(str(kind))
+        kind.register(rid_type)  # makes isinstance() and rid-lib's own checks accept our RIDs
+        return rid_type
 
     @property
     def context(cls) -> str:
@@ -159,10 +159,10 @@ def _from_rid_lib(text: str) -> RIDType | None:
 
         @classmethod
         def from_reference(cls, reference: str) -> Self:
-            found = theirs.from_reference(reference)
+            parsed = theirs.from_reference(reference)
             rid = cls.__new__(cls)
-            vars(rid)["_theirs"] = found
-            RID.__init__(rid, found.reference)
+            vars(rid)["_theirs"] = parsed
+            RID.__init__(rid, parsed.reference)
             return rid
 
         def __getattr__(self, name: str) -> Any:
@@ -235,10 +235,10 @@ class RID(metaclass=RIDType):
             raise InvalidRid(f"not a RID: {text[:100]!r}")
         cls: Any = RIDType.from_string(kind)
         try:
-            found: RID = cls.from_reference(rest)
+            rid: RID = cls.from_reference(rest)
         except (TypeError, LookupError, ValueError, AttributeError) as error:
             raise InvalidRid(f"not a RID of type {kind}: {error}") from None
-        return found
+        return rid
 
     @property
     def context(self) -> str:

@@ -95,12 +95,12 @@ class Store:
             raise UnreadableState(f"{self.path}: {error}") from None
 
     def _connect(self) -> sqlite3.Connection:
-        found = sqlite3.connect(
+        connection = sqlite3.connect(
             self.path, isolation_level=None, check_same_thread=False, timeout=30
         )
         # Programs written for koi-net never close a cache, and Python 3.13 would warn about that.
-        weakref.finalize(self, found.close).atexit = False
-        return found
+        weakref.finalize(self, connection.close).atexit = False
+        return connection
 
     def _prepare(self, *, sync: bool) -> None:
         execute = self._connection.execute

@@ -26,10 +26,10 @@ class Successors:
 
     def of(self, node: KoiNetNode) -> list[KoiNetNode]:
         """Return the successors of a node, and their successors."""
-        found = [node]
-        for one in found:
-            found += [new for old, new in self._pairs if old == one and new not in found]
-        return found[1:]
+        chain = [node]
+        for one in chain:
+            chain += [new for old, new in self._pairs if old == one and new not in chain]
+        return chain[1:]
 
     def __bool__(self) -> bool:
         return bool(self._pairs)

@@ -126,5 +126,5 @@ def _continues(line: str) -> bool:
 
 
 def _key(line: str) -> str:
-    found = re.match(_KEY, line)
-    return found[1].lower().replace("_", "-") if found else ""
+    match = re.match(_KEY, line)
+    return match[1].lower().replace("_", "-") if match else ""

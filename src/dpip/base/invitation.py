@@ -30,11 +30,11 @@ class Invitation(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> Invitation:
         """Read an invitation. Raises UsageError, which does not repeat the text."""
-        found = re.fullmatch(_FORM, text.strip())
-        if found is None or int(found[5] or 0) > 65535:
+        match = re.fullmatch(_FORM, text.strip())
+        if match is None or int(match[5] or 0) > 65535:
             hint = "copy the whole line that `dpip invite` prints on the team's node"
             raise UsageError("this is not an invitation to a team", hint=hint)
-        return cls(found[1] + found[4], found[2], found[3])
+        return cls(match[1] + match[4], match[2], match[3])
 
     @property
     def text(self) -> str:

@@ -265,29 +265,29 @@ def _examine(place: str, descriptor: int | None) -> os.stat_result | None:
     if descriptor is not None:
         return os.fstat(descriptor)
     try:
-        found = os.stat(place)
+        status = os.stat(place)
     except FileNotFoundError:
-        found = None
+        status = None
         place = os.path.dirname(place)
         if not os.path.isdir(place):
             raise NotADirectoryError(errno.ENOENT, f"there is no directory {place}") from None
-    if found is not None and stat.S_ISDIR(found.st_mode):
+    if status is not None and stat.S_ISDIR(status.st_mode):
         raise IsADirectoryError(errno.EISDIR, "it is a directory")
-    if found is not None and stat.S_ISSOCK(found.st_mode):
+    if status is not None and stat.S_ISSOCK(status.st_mode):
         raise OSError(errno.ENXIO, "it is a socket")
     if not os.access(place, os.W_OK, effective_ids=os.access in os.supports_effective_ids):
-        reason = f"no permission to create files in {place}" if found is None else "no permission"
+        reason = f"no permission to create files in {place}" if status is None else "no permission"
         raise PermissionError(errno.EACCES, reason)
-    return found
+    return status
 
 
 def _is_unchanged(path: str, body: bytes) -> bool:
     """Return whether a regular file already has this content, and update its time then."""
     place, descriptor = _follow(path)
-    found = _examine(place, descriptor)
-    if descriptor is not None or found is None or not stat.S_ISREG(found.st_mode):
+    status = _examine(place, descriptor)
+    if descriptor is not None or status is None or not stat.S_ISREG(status.st_mode):
         return False
-    if found.st_size != len(body) or not os.access(place, os.R_OK):
+    if status.st_size != len(body) or not os.access(place, os.R_OK):
         return False
     with open(place, "rb") as file:
         if file.read() != body:

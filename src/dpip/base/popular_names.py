@@ -49,5 +49,7 @@ xgboost xlrd xlsxwriter yarl zipp zope-interface
 
 def similar(name: str) -> str | None:
     """Return the popular project that a normalized name probably means, or None."""
-    found = [MODULES[name]] if name in MODULES else get_close_matches(name, PROJECTS, 1, cutoff=0.8)
-    return found[0] if found and found[0] != name else None
+    matches = (
+        [MODULES[name]] if name in MODULES else get_close_matches(name, PROJECTS, 1, cutoff=0.8)
+    )
+    return matches[0] if matches and matches[0] != name else None

@@ -36,13 +36,13 @@ def parse_size(text: str) -> int:
 
     As in GNU programs, kB, MB, GB and TB are powers of 1000; KiB and K, MiB and M, … of 1024.
     """
-    found = re.fullmatch(_AMOUNT, text.strip().lower())
-    if found is None or found[2] not in _BYTES or ("." in found[1] and not found[2]):
+    match = re.fullmatch(_AMOUNT, text.strip().lower())
+    if match is None or match[2] not in _BYTES or ("." in match[1] and not match[2]):
         hint = "use a size such as 500MB or 10GB"
-        if found and found[2].startswith(tuple("kmgt")):
-            hint = f"did you mean {found[1]}{found[2][0].upper()}B?"
+        if match and match[2].startswith(tuple("kmgt")):
+            hint = f"did you mean {match[1]}{match[2][0].upper()}B?"
         raise UsageError(f"invalid size: {text!r}", hint=hint)
-    number, scale = found[1], int(_BYTES[found[2]])
+    number, scale = match[1], int(_BYTES[match[2]])
     return int(number) * scale if number.isdigit() else round(float(number) * scale)
 
 
@@ -59,8 +59,8 @@ def parse_duration(text: str) -> float:
         hint = f"write {months[1]}min for minutes, or {30 * int(months[1])}d for months"
         raise UsageError(f"invalid duration: {text!r}", hint=hint)
     # In ISO 8601, an M before the T means months.
-    if found := re.fullmatch(r"p([\dwd]*)(?:t(\w+))?", plain):
-        plain = found[1] + (found[2] or "")
+    if match := re.fullmatch(r"p([\dwd]*)(?:t(\w+))?", plain):
+        plain = match[1] + (match[2] or "")
     parts = re.findall(_AMOUNT, plain)
     if not parts or re.sub(_AMOUNT, "", plain).strip():
         raise UsageError(f"invalid duration: {text!r}", hint=_DURATION_HINT)

@@ -288,22 +288,22 @@ class ConfiguredIndex:
     async def _open(self) -> IndexClient:
         states = _pip_files()
         try:
-            found = await asyncio.to_thread(upstream_of, self._settings)
+            configured = await asyncio.to_thread(upstream_of, self._settings)
         except DpipError as error:
             raise UpstreamUnavailable(
                 f"no upstream index: {error.message}", hint=error.hint
             ) from None
-        self.url = without_credentials(found.index_url)
-        self._connection = found.connection
-        self.health.address = self.url, found.connection
+        self.url = without_credentials(configured.index_url)
+        self._connection = configured.connection
+        self.health.address = self.url, configured.connection
         log.info("upstream is %s", self.url)
-        self._configured = found.index_url, states
-        self._login = RenewedLogin(found.index_url, self._current_url, on_use=self.note_login)
-        if self._login.find(self.url) or found.connection.client_certificate:
+        self._configured = configured.index_url, states
+        self._login = RenewedLogin(configured.index_url, self._current_url, on_use=self.note_login)
+        if self._login.find(self.url) or configured.connection.client_certificate:
             self.note_login()
         transport = AsyncTransport(
             self.url,
-            found.connection,
+            configured.connection,
             timeout=self._settings.upstream_timeout,
             pool=self._pool,
             login=self._login,
@@ -336,9 +336,9 @@ class ConfiguredIndex:
         url, states = self._configured
         if not self._settings.index_url and (current := _pip_files()) != states:
             with contextlib.suppress(DpipError):
-                found = upstream_of(self._settings).index_url
+                index_url = upstream_of(self._settings).index_url
                 # The login of another index is not for this one, even on the same host.
-                self._configured = found if index_root(found) == self.root else url, current
+                self._configured = index_url if index_root(index_url) == self.root else url, current
         return self._configured[0]
 
 

@@ -71,8 +71,8 @@ def lacks_connection(node: Mapping[str, Any], url: str) -> bool:
     `node` is its answer to the admin question "upstream".
     """
 
-    def way(found: ConnectionSettings) -> tuple[object, ...]:
-        return Identity.of(None, found, url), *found.certificates, found.https_proxy
+    def way(connection: ConnectionSettings) -> tuple[object, ...]:
+        return Identity.of(None, connection, url), *connection.certificates, connection.https_proxy
 
     ours, inherited = connection_settings(), connection_settings(user_environment(os.environ))
     if ours == inherited:

@@ -49,11 +49,11 @@ class _Console(Console):
 
 def write_labelled(file: TextIO, text: str, styles: Mapping[str, str]) -> None:
     """Write printable text, with styles for the labels that begin its lines."""
-    text = _MESSAGE.sub(lambda found: wrapped(file, found[0]), text)
+    text = _MESSAGE.sub(lambda match: wrapped(file, match[0]), text)
     styled = Text(text)
-    for found in _LABEL.finditer(text):
-        if style := styles.get(found[1]):
-            styled.stylize(style, *found.span(1))
+    for match in _LABEL.finditer(text):
+        if style := styles.get(match[1]):
+            styled.stylize(style, *match.span(1))
     _Console(file).print(styled, end="", soft_wrap=True)
 
 
@@ -62,7 +62,7 @@ def wrapped(file: TextIO, message: str) -> str:
     lines, width = [], _Console(file).width
     for line in message.split("\n"):
         indent = " " * max(2, len(line) - len(line.lstrip(" ")))
-        joined = re.sub("`[^`]*`", lambda found: found[0].replace(" ", "\0"), line)
+        joined = re.sub("`[^`]*`", lambda match: match[0].replace(" ", "\0"), line)
         lines += textwrap.wrap(
             joined, width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
         ) or [""]

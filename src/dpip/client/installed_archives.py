@@ -74,7 +74,7 @@ def installed() -> dict[Release, str | None]:
     """
     python, _, _, *arguments = pip_command("inspect", ["inspect"], os.environ)
     report = json.loads(run_pip(Path(python), *arguments))
-    found: dict[Release, str | None] = {}
+    releases: dict[Release, str | None] = {}
     for row in report["installed"]:
         about = row["metadata"]
         origin = row.get("direct_url", {}).get("archive_info", {}).get("hashes", {})
@@ -82,8 +82,8 @@ def installed() -> dict[Release, str | None]:
             release = canonicalize_name(about["name"]), Version(about["version"])
         except InvalidVersion:
             continue
-        found[release] = origin.get("sha256")
-    return found
+        releases[release] = origin.get("sha256")
+    return releases
 
 
 async def _learn_pages(settings: Settings, names: Iterable[str], filtered: FilterUpstream) -> None:
@@ -112,7 +112,7 @@ def archives_of(
     settings: Settings, contents: Contents, filtered: FilterUpstream
 ) -> InstalledArchives:
     """Find the archives of the installed releases, and import those that only pip's cache has."""
-    wanted, found = installed(), InstalledArchives([], [], [])
+    wanted, result = installed(), InstalledArchives([], [], [])
     if not settings.offline:
         asyncio.run(_learn_pages(settings, [name for name, _ in wanted], filtered))
     with Databases(settings.home) as databases:
@@ -127,15 +127,15 @@ def archives_of(
             if file.index_url == OWN_INDEX
         ]
         if missing:
-            found.taken.extend(_import_cached(missing, contents.files, catalog))
+            result.taken.extend(_import_cached(missing, contents.files, catalog))
         known = _by_release(contents)
         for release, sha256 in wanted.items():
             roots = {sha256: own.root} if sha256 and (own := contents.find(sha256)) else {}
             roots |= _roots(contents, listed[release]) | known.get(release, {})
-            found.roots.extend(roots.values())
+            result.roots.extend(roots.values())
             if not roots:
-                found.missing.append(f"{release[0]} {release[1]}")
-    return found
+                result.missing.append(f"{release[0]} {release[1]}")
+    return result
 
 
 def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
@@ -174,24 +174,24 @@ def _is_here(contents: Contents, file: FileRecord) -> bool:
 
 def _by_release(contents: Contents) -> dict[Release, dict[str, CID]]:
     """Return the roots of all stored archives."""
-    found: dict[Release, dict[str, CID]] = {}
+    by_release: dict[Release, dict[str, CID]] = {}
     for archive in contents.listing():
         release = release_of(archive.filename)
         if release is not None:
-            found.setdefault(release, {})[archive.sha256] = archive.root
-    return found
+            by_release.setdefault(release, {})[archive.sha256] = archive.root
+    return by_release
 
 
 def _roots(contents: Contents, files: list[FileRecord]) -> dict[str, CID]:
     """Return the roots of complete files, adding new ones to the content store."""
-    found = {}
+    roots = {}
     for file in files:
         whole = contents.files.find(file.sha256 or "", file.filename)
         if whole is not None:
             with ipfs_errors():
                 archive = contents.add(whole.sha256)
-            found[archive.sha256] = archive.root
-    return found
+            roots[archive.sha256] = archive.root
+    return roots
 
 
 def _import_cached(

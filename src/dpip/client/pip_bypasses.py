@@ -94,20 +94,20 @@ def unsafe_options(command: ToolCommand) -> list[PipOption]:
     if command.program == "uv" and "run" not in command.words and not pips:
         # uv reads nothing of this.
         return []
-    found = [
+    options = [
         option
         for arguments in pips
         if not _is_local(arguments)
         for option in _in_arguments(arguments)
     ]
-    found += _in_settings(pips, command)
+    options += _in_settings(pips, command)
     # These files include those that others name with -r. Options are on lines that begin with a
     # dash, up to any comment.
     for text in command.files.texts if pips else ():
         for line in re.findall(r"(?m)^[ \t]*(-[^#\n]*)", text):
             names = re.findall(r"(?<!\S)--([\w-]+)", line)
-            found += [PipOption(name, f"--{name} in a requirements file") for name in names]
-    return [option for option in found if option.name not in SAFE]
+            options += [PipOption(name, f"--{name} in a requirements file") for name in names]
+    return [option for option in options if option.name not in SAFE]
 
 
 def first_unknown(options: Sequence[PipOption], command: ToolCommand) -> PipOption | None:
@@ -223,19 +223,21 @@ def _in_settings(pips: Sequence[Sequence[str]], command: ToolCommand) -> list[Pi
         # an environment which is not active, as with `pip --python env install six`.
         return path not in own_files or _has_proxy(environ)
 
-    found: dict[str, tuple[str, str]] = {}
+    configured: dict[str, tuple[str, str]] = {}
     if environ.get("PIP_CONFIG_FILE") != os.devnull:  # that turns all files off
         for path in (*configuration(None, environ), *own_files):
             for name, value in _in_file(path):
                 if name == "proxy" and is_proxy_replaced(path):
                     continue
-                found.setdefault(name, (value, f"{name} in {path}"))
+                configured.setdefault(name, (value, f"{name} in {path}"))
     if not is_isolated:
         # Variables override files: PIP_NO_PROXY_ENV=0 turns off what pip.conf has turned on.
         for variable, value in environ.items():
             if variable.startswith("PIP_") and value and variable not in _HANDLED:
-                found[option_of(variable.removeprefix("PIP_"))] = value, variable
-    return [PipOption(name, shown) for name, (value, shown) in found.items() if _is_on(name, value)]
+                configured[option_of(variable.removeprefix("PIP_"))] = value, variable
+    return [
+        PipOption(name, shown) for name, (value, shown) in configured.items() if _is_on(name, value)
+    ]
 
 
 def _has_proxy(environ: Mapping[str, str]) -> bool:

@@ -45,9 +45,9 @@ def _script(arguments: Iterator[str]) -> str:
     for word in arguments:
         if re.fullmatch(r"-[bBdEiIOPqRsSuvx]*[WX]|--check-hash-based-pycs", word):
             next(arguments, "")
-        elif found := re.fullmatch(r"-[bBdEiIOPqRsSuvx]*([cm])(.*)", word, re.DOTALL):
-            value = found[2] or next(arguments, "")
-            if found[1] == "m":
+        elif match := re.fullmatch(r"-[bBdEiIOPqRsSuvx]*([cm])(.*)", word, re.DOTALL):
+            value = match[2] or next(arguments, "")
+            if match[1] == "m":
                 return value.partition(".")[0]
             return "pip" if re.search(_IMPORT_OF_PIP, value) else ""
         elif not word.startswith("-") and PurePath(word).name != "safe_path.py":

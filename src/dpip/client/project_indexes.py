@@ -53,7 +53,7 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
 
     Finding too many does no harm: an index is asked only when the tool asks it.
     """
-    found: dict[NamedIndex, NamedIndex] = {}
+    indexes: dict[NamedIndex, NamedIndex] = {}
     for index in _configured(command):
         if index.name.startswith(PROXIED_INDEX):
             # The user has not chosen it, so it is no reason to ask it for a private name.
@@ -61,8 +61,8 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
         if root := index_root(index.url):
             named = index._replace(url=root, file_origin=index_root(index.file_origin) or "")
             # It is the same index under another name, or in another file.
-            found.setdefault(named._replace(name="", read_by=""), named)
-    return list(found.values())[:MAX_INDEXES]
+            indexes.setdefault(named._replace(name="", read_by=""), named)
+    return list(indexes.values())[:MAX_INDEXES]
 
 
 def find_links(command: ToolCommand) -> list[str]:
@@ -155,34 +155,34 @@ def project_indexes(folder: Path) -> Iterator[NamedIndex]:
     """Yield the indexes for a folder, from the nearest project above it and from its workspace."""
     is_member = False
     for parent in (folder, *folder.parents):
-        found: list[NamedIndex] = []
+        indexes: list[NamedIndex] = []
         is_root = "workspace" in uv_table(parent)
         for name in TABLES:
             if document := _parsed(read_text(parent / name)):
                 # The tools report invalid files themselves.
                 with suppress(UsageError):
-                    found += _declared(document, name)
+                    indexes += _declared(document, name)
         if is_root or not is_member:
-            yield from found
+            yield from indexes
         if is_root:
             return
-        is_member = is_member or bool(found) or os.path.isfile(parent / "pyproject.toml")  # noqa: PTH113
+        is_member = is_member or bool(indexes) or os.path.isfile(parent / "pyproject.toml")  # noqa: PTH113
 
 
 def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[str, Any]]:
     """Return the configuration files of uv for a folder, those first that have priority."""
     if named := environ.get("UV_CONFIG_FILE"):
         return {Path(named): read_toml(Path(named))}
-    found: dict[Path, dict[str, Any]] = {}
+    documents: dict[Path, dict[str, Any]] = {}
     for parent in (folder, *folder.parents):
-        found |= {parent / "uv.toml": read_toml(parent / "uv.toml")}
-        found |= {parent / "pyproject.toml": uv_table(parent)}
-        if any(found.values()):
+        documents |= {parent / "uv.toml": read_toml(parent / "uv.toml")}
+        documents |= {parent / "pyproject.toml": uv_table(parent)}
+        if any(documents.values()):
             break
     for scope in ("user", "global"):
         path = uv_configuration(scope, environ)
-        found[path] = read_toml(path)
-    return found
+        documents[path] = read_toml(path)
+    return documents
 
 
 def uv_table(folder: Path) -> dict[str, Any]:
@@ -203,14 +203,14 @@ def _parsed(text: str) -> TomlDocument | None:
     return None
 
 
-def table(found: Any, *keys: str) -> dict[str, Any]:
+def table(value: Any, *keys: str) -> dict[str, Any]:
     """Return a table inside a TOML document; empty if it is missing or something else."""
     for key in keys:
-        found = found.get(key) if isinstance(found, dict) else None
-    return found if isinstance(found, dict) else {}
+        value = value.get(key) if isinstance(value, dict) else None
+    return value if isinstance(value, dict) else {}
 
 
 def rows(document: Mapping[str, Any], *keys: str) -> list[dict[str, Any]]:
     """Return an array of tables inside a TOML document; empty if it is missing."""
-    found = table(document, *keys[:-1]).get(keys[-1])
-    return [row for row in found if isinstance(row, dict)] if isinstance(found, list) else []
+    value = table(document, *keys[:-1]).get(keys[-1])
+    return [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []

@@ -400,11 +400,11 @@ def _url(place: Origin) -> str:
 
 
 def _open(place: Origin) -> socket.socket:
-    found = socket.create_connection(place[1:], timeout=CONNECT_TIMEOUT)
+    sock = socket.create_connection(place[1:], timeout=CONNECT_TIMEOUT)
     # Once connected, the tool decides how long to wait, as it would without the proxy.
-    found.settimeout(None)
-    found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return found
+    sock.settimeout(None)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock
 
 
 def _through_tunnel(settings: ConnectionSettings, place: Origin) -> socket.socket:
@@ -419,9 +419,9 @@ def _through_tunnel(settings: ConnectionSettings, place: Origin) -> socket.socke
     except (OSError, http.client.HTTPException) as error:
         way.close()
         raise OSError(str(error)) from None
-    found: socket.socket = way.sock
-    found.settimeout(None)
-    return found
+    sock: socket.socket = way.sock
+    sock.settimeout(None)
+    return sock
 
 
 def _wait(*sockets: socket.socket) -> list[Any]:

@@ -60,46 +60,46 @@ class ProxyReport:
 
     def lines(self, failure: str = "") -> list[str]:
         """Return a line for each kind of note. `failure` is why the command failed, if known."""
-        found = self._about_stored_pages()
+        lines = self._about_stored_pages()
         if self.older_pages:
-            found.append(
+            lines.append(
                 f"warning: the index has sent an older page of {_named(self.older_pages)} than"
                 " before, so the stored one was used; `--no-node` takes the index's"
             )
         if hosts := self.passed_through | self.unseen:
-            found.append(f"not cached: responses from {_named(hosts)}")
+            lines.append(f"not cached: responses from {_named(hosts)}")
             if self.has_rules and self.unseen:
-                found[-1] += f"; your rules do not apply to {_named(self.unseen)}"
+                lines[-1] += f"; your rules do not apply to {_named(self.unseen)}"
         if self.not_stored:
-            found.append(f"not cached: storing a file failed: {_named({min(self.not_stored)})}")
+            lines.append(f"not cached: storing a file failed: {_named({min(self.not_stored)})}")
         if self.repositories:
-            found.append(f"not cached: git repositories at {_named(self.repositories)}")
+            lines.append(f"not cached: git repositories at {_named(self.repositories)}")
         if self.followed and self.has_snapshots:
-            found.append(
+            lines.append(
                 f"warning: files of {_named(self.followed)} come from a snapshot or a followed"
                 " index, so dpip does not know their real URLs. A lock file that was written now"
                 " has URLs that lead nowhere on other machines: before you share it, undo the"
                 " change, and repeat it on a connected machine that uses no snapshot"
             )
         elif self.followed:
-            found.append(
+            lines.append(
                 f"warning: files of {_named(self.followed)} come from a followed index; a lock file"
                 " with them works only after `dpip index use`, and through `dpip run`"
             )
         if self.refused:
-            found.append(
+            lines.append(
                 f"refused: {_named(self.refused)}, because your rules need a TLS connection that"
                 " both the tool and dpip can verify; `--no-node` bypasses the node, and its rules"
             )
         if self.rejected:
-            found.append(
+            lines.append(
                 f"a tool did not accept dpip's certificate for {_named(self.rejected)}; after"
                 " `dpip setup`, plain pip and uv use the node without one"
             )
         if self.node_errors:
-            return [*found, _named({min(self.node_errors)})]
+            return [*lines, _named({min(self.node_errors)})]
         # If a rule is the reason, the failure says more about that.
-        return [*found, failure] if failure else found + self._about_rules()
+        return [*lines, failure] if failure else lines + self._about_rules()
 
     def _about_stored_pages(self) -> list[str]:
         if self.has_snapshots and self.stale:
@@ -108,31 +108,31 @@ class ProxyReport:
         label, effect = "warning", "newer releases may exist"
         if self.is_locked:
             label, effect = "note", "the locked versions are not affected"
-        found = []
+        lines = []
         if hosts := self.stale - {OWN_NODE}:
-            found.append(
+            lines.append(
                 f"{label}: {_named(hosts)} not reached, so dpip used what it had stored; {effect}"
             )
         if OWN_NODE in self.stale:
             # The node itself was reached. Its source is down or, like a team's node, refuses it.
-            found.append(
+            lines.append(
                 f"{label}: the node could not ask its index or its team for news, so it used what"
                 f" it had stored; {effect}. `dpip status` says why"
             )
-        return found
+        return lines
 
     def _about_rules(self) -> list[str]:
-        found = []
+        lines = []
         if self.routed:
-            found.append(
+            lines.append(
                 f"routed to another source than the tool's index: {_named(self.routed)};"
                 " see `dpip rules route list`"
             )
         if self.withheld:
-            found.append(
+            lines.append(
                 f"hidden from the resolver: {_named(self.withheld)}; see `dpip rules explain NAME`"
             )
-        return found
+        return lines
 
 
 def _named(names: set[str]) -> str:

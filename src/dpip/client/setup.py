@@ -112,12 +112,12 @@ def changes(
     """
     if problem := proxy_problem(environ, url):
         raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
-    found = [_for_pip(scope, environ, url)]
-    found += _for_uv(scope, environ, url, indexes, way=uv_way)
+    planned = [_for_pip(scope, environ, url)]
+    planned += _for_uv(scope, environ, url, indexes, way=uv_way)
     if scope == "user":
         # poetry is set up in the configuration of the user, so only for that scope.
-        found += _for_poetry(environ, url)
-    for each in found:
+        planned += _for_poetry(environ, url)
+    for each in planned:
         # Such as /dev/null or a folder, which can be neither edited nor restored.
         if each.path is not None and each.path.exists() and not each.path.is_file():
             yield ConfigChange(each.tool, reason=f"{each.path} is not a regular file")
@@ -158,10 +158,10 @@ def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None
     candidates = [str(own)] if is_ours(own) else []
     if active := environ.get("VIRTUAL_ENV"):
         candidates.append(active)
-    for found in candidates:
-        python = environment_program(found)
+    for candidate in candidates:
+        python = environment_program(candidate)
         if python.exists() and pip_of(python):
-            return Path(found)
+            return Path(candidate)
     return None
 
 
@@ -304,8 +304,8 @@ def uv_programs(environ: Mapping[str, str]) -> list[UvProgram]:
     """Return each uv on PATH, first the one that a shell runs."""
     # A relative folder may belong to a repository, whose programs are not run.
     folders = [folder for folder in os.get_exec_path(environ) if Path(folder).is_absolute()]
-    found = filter(None, (find_program("uv", path=folder) for folder in folders))
-    return [UvProgram(path, _uv_version(path)) for path in dict.fromkeys(found)]
+    programs = filter(None, (find_program("uv", path=folder) for folder in folders))
+    return [UvProgram(path, _uv_version(path)) for path in dict.fromkeys(programs)]
 
 
 def _uv_version(program: str) -> tuple[int, ...] | None:
@@ -317,16 +317,16 @@ def project_uvs(folder: Path) -> list[UvProgram]:
     """Return each version of uv that a project has in its `.venv` or its lock file, as for tox."""
     locked = packages_in(LockText("uv.lock", read_text(folder / "uv.lock")))
     versions = (package.version for package in locked if package.name == "uv")
-    found = dict.fromkeys(map(_version_in, versions), "uv.lock")
+    sources = dict.fromkeys(map(_version_in, versions), "uv.lock")
     for place in _SITE_PACKAGES:
         for each in folder.glob(f".venv/{place}/uv-*.dist-info"):
-            found[_version_in(each.name)] = ".venv"
-    return [UvProgram(str(folder / name), version) for version, name in found.items()]
+            sources[_version_in(each.name)] = ".venv"
+    return [UvProgram(str(folder / name), version) for version, name in sources.items()]
 
 
 def _version_in(text: str) -> tuple[int, ...] | None:
-    found = re.search(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", text)
-    return tuple(map(int, found.groups())) if found else None
+    match = re.search(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", text)
+    return tuple(map(int, match.groups())) if match else None
 
 
 def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
@@ -387,9 +387,9 @@ def _plain_uvs(folder: Path, environ: Mapping[str, str], node_url: str) -> Itera
         return
     scripts = (shell_files.script_path(scope, environ) for scope in ("user", "global"))
     script = next((shell_files.command_for(path) for path in scripts if path.is_file()), "")
-    found = plain_uv(documents, environ, node_url, program=next(iter(on_path), None), script=script)
-    yield found
-    if found.uses_node:
+    plain = plain_uv(documents, environ, node_url, program=next(iter(on_path), None), script=script)
+    yield plain
+    if plain.uses_node:
         yield from (passing_uv(uv) for uv in programs if uv.is_older_than(FIRST_UV))
 
 

@@ -31,9 +31,9 @@ def script_lines(variables: Mapping[str, str]) -> list[str]:
 
 def startup_files(scope: str, environ: Mapping[str, str]) -> list[Path]:
     """Return the startup files that can get the line; none where variables cannot serve a scope."""
-    found = shell_startup_files(environ, for_all_users=scope == "global")
+    paths = shell_startup_files(environ, for_all_users=scope == "global")
     # Some programs that manage these files make them read-only.
-    return [path for path in found if not path.exists() or os.access(path, os.W_OK)]
+    return [path for path in paths if not path.exists() or os.access(path, os.W_OK)]
 
 
 def startup_line(startup_file: Path, script: Path) -> str:

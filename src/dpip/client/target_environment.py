@@ -192,8 +192,8 @@ def _recorded_version(folder: Path) -> str:
         if (config := folder / "pyvenv.cfg").is_file():
             with config.open(encoding="utf-8", errors="replace") as file:
                 names = file.read(2**16)
-    if found := re.search(_VERSION, names):
-        return found[1]
+    if match := re.search(_VERSION, names):
+        return match[1]
     hint = "activate it, or use --python-version"
     raise NoEnvironment(f"{folder} does not say which version of Python it has", hint=hint)
 

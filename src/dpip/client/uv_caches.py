@@ -89,13 +89,13 @@ def remember_caches(home: Path, caches: Iterable[KnownCache]) -> None:
 def known_caches(home: Path) -> list[KnownCache]:
     """Return the caches that commands have recorded; on a guest, also those of the keeper."""
     records = {path.name: path for folder in _records(home) for path in folder.glob("*")}
-    found = []
+    caches = []
     for _, record in sorted(records.items()):
         # A record without its separator was cut off by a full disk.
         with contextlib.suppress(OSError, ValueError):
             folder, uv = os.fsdecode(record.read_bytes()).split("\0")
-            found.append(KnownCache(Path(folder), uv))
-    return found
+            caches.append(KnownCache(Path(folder), uv))
+    return caches
 
 
 def forget_caches(home: Path) -> None:

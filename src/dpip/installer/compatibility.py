@@ -99,13 +99,13 @@ class Interpreter(NamedTuple):
 def choose(lock: dict[str, Any], interpreter: Interpreter) -> dict[str, Any] | None:
     """Return the first entry of a lock's `environments` that fits, or None."""
     for entry in lock["environments"]:
-        found: dict[str, Any] = entry
+        chosen: dict[str, Any] = entry
         if (
             tuple(entry["first_python"]) <= interpreter.version < tuple(entry["python_below"])
             and entry["variables"].items() <= interpreter.variables.items()
             and all(interpreter.supports(lock["files"][each]["tag"]) for each in entry["files"])
         ):
-            return found
+            return chosen
     return None
 
 

@@ -229,17 +229,17 @@ class _Copy:
     def read_from(self, source: IO[bytes]) -> bool:
         """Copy a source up to the known size and close it; return whether the hash is right."""
         self._out.seek(0)
-        found, left = hashlib.sha256(), self._size
+        hasher, left = hashlib.sha256(), self._size
         with source:
             while left and (chunk := source.read(min(left, 1 << 20))):
                 left -= len(chunk)
-                found.update(chunk)
+                hasher.update(chunk)
                 try:
                     self._out.write(chunk)
                 except OSError as error:
                     # As an OSError, a full disk would count against the source.
                     raise cannot_write(self._out.name, error) from None
-        return found.hexdigest() == self._digest
+        return hasher.hexdigest() == self._digest
 
 
 def cannot_write(place: object, error: Exception) -> CannotStart:

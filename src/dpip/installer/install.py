@@ -84,11 +84,11 @@ def _private_temporary_directory() -> Path | None:
         path = Path(tempfile.gettempdir(), f"dpip-packs-{user}")
         with contextlib.suppress(FileExistsError):
             path.mkdir(0o700)
-        found = path.lstat()
+        status = path.lstat()
     except OSError:
         return None
-    is_private = os.name == "nt" or (found.st_uid == user and not found.st_mode & 0o077)
-    return path if is_private and stat.S_ISDIR(found.st_mode) else None
+    is_private = os.name == "nt" or (status.st_uid == user and not status.st_mode & 0o077)
+    return path if is_private and stat.S_ISDIR(status.st_mode) else None
 
 
 def _install(archive: str, lock: dict[str, Any], entry: dict[str, Any], environment: Path) -> None:

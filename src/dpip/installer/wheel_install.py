@@ -80,7 +80,7 @@ FLAT = Layout()
 
 def destinations(names: Iterable[str], layout: Layout, *, windows: bool) -> dict[str, str]:
     """Return the relative path for each file of a wheel, by its name. Raises BadWheel."""
-    found = {}
+    destinations = {}
     for name in names:
         if name.endswith("/"):
             continue
@@ -99,8 +99,8 @@ def destinations(names: Iterable[str], layout: Layout, *, windows: bool) -> dict
             if kind not in parents or not rest:
                 raise BadWheel(f"{name!r} is in no known directory of {top}")
             path = [*parents[kind], *rest]
-        found[name] = _not_the_interpreter("/".join(path))
-    return found
+        destinations[name] = _not_the_interpreter("/".join(path))
+    return destinations
 
 
 def _components(name: str, *, windows: bool) -> list[str]:
@@ -129,23 +129,23 @@ def entry_points(text: str, *, windows: bool) -> dict[str, tuple[str, str, bool]
         parser.read_string("\n".join(line.strip() for line in text.splitlines()))
     except configparser.Error as error:
         raise BadWheel(f"entry_points.txt: {error}") from None
-    found = {}
+    entry_points = {}
     for group in filter(parser.has_section, ("gui_scripts", "console_scripts")):
         for name, value in parser[group].items():
             match = REFERENCE.fullmatch(value.partition("[")[0].strip())
             if _components(name, windows=windows) != [name] or not match or not match[2]:
                 raise BadWheel(f"{name} = {value!r} is not an entry point")
             _not_the_interpreter(f"bin/{name}")
-            found[name] = match[1], match[2], group == "gui_scripts"
-    return found
+            entry_points[name] = match[1], match[2], group == "gui_scripts"
+    return entry_points
 
 
 def metadata_directory(names: Iterable[str]) -> str:
     """Return the name of a wheel's .dist-info directory. Raises BadWheel."""
-    found = {name.partition("/")[0] for name in names if re.match(r"[^/]+\.dist-info/", name)}
-    if len(found) != 1:
-        raise BadWheel(f"it has {len(found)} .dist-info directories")
-    return found.pop()
+    directories = {name.partition("/")[0] for name in names if re.match(r"[^/]+\.dist-info/", name)}
+    if len(directories) != 1:
+        raise BadWheel(f"it has {len(directories)} .dist-info directories")
+    return directories.pop()
 
 
 def read_text(archive: zipfile.ZipFile, name: str) -> str:

@@ -116,9 +116,9 @@ def _read_or_make(path: Path) -> bytes:
     """Read or create a key file. If several processes create it at once, the first wins."""
     for _ in range(3):
         try:
-            found = path.read_bytes()
-            if len(found) == _KEY_SIZE:
-                return found
+            secret = path.read_bytes()
+            if len(secret) == _KEY_SIZE:
+                return secret
             # Incomplete after a crash. A new key only ends sessions.
             path.unlink(missing_ok=True)
         except FileNotFoundError:

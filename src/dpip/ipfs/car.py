@@ -112,12 +112,12 @@ def read(source: Readable) -> Reader:
     if not length:
         raise InvalidCar("CAR file has no header")
     try:
-        found = dagcbor.decode(_read_exactly(source, length))
+        header = dagcbor.decode(_read_exactly(source, length))
     except InvalidBlock as error:
         raise InvalidCar(f"CAR header: {error}") from None
-    if not isinstance(found, dict) or found.get("version") != 1:
+    if not isinstance(header, dict) or header.get("version") != 1:
         raise InvalidCar("not a CAR file of version 1")
-    roots = found.get("roots")
+    roots = header.get("roots")
     if not isinstance(roots, list) or not all(isinstance(root, CID) for root in roots):
         raise InvalidCar("CAR header has no list of roots")
     return Reader(tuple(roots), source)
@@ -183,16 +183,16 @@ class FileBlockstore(Blockstore):
 
 def _length(source: Readable, limit: int) -> int | None:
     """Return the next varint, or None at the end of the stream."""
-    found = b""
-    while not found or found[-1] & 0x80:
+    encoded = b""
+    while not encoded or encoded[-1] & 0x80:
         byte = source.read(1)
-        if not byte and not found:
+        if not byte and not encoded:
             return None
-        if not byte or len(found) == varint.MAX_BYTES:
+        if not byte or len(encoded) == varint.MAX_BYTES:
             raise InvalidCar("CAR file is truncated, or the length of a section is invalid")
-        found += byte
+        encoded += byte
     try:
-        length, _ = varint.decode(found)
+        length, _ = varint.decode(encoded)
     except InvalidBlock as error:
         raise InvalidCar(f"CAR section: {error}") from None
     if length > limit:
@@ -242,17 +242,17 @@ class ByteRange:
         """
         first, _, last = text.partition(":")
         try:
-            found = cls(int(first), None if last == "*" else int(last))
+            byte_range = cls(int(first), None if last == "*" else int(last))
         except ValueError:
             raise InvalidArgument(f"invalid entity-bytes {text!r}, expected from:to") from None
         # Positions from different ends cannot be compared before the size is known.
         if (
-            found.last is not None
-            and found.first > found.last
-            and (found.first < 0) == (found.last < 0)
+            byte_range.last is not None
+            and byte_range.first > byte_range.last
+            and (byte_range.first < 0) == (byte_range.last < 0)
         ):
             raise InvalidArgument(f"entity-bytes {text!r} ends before it begins")
-        return found
+        return byte_range
 
     def within(self, size: int) -> tuple[int, int]:
         """Return start and stop for a file of this size; start ≥ stop if the range is empty.

@@ -59,7 +59,7 @@ class ExtendedPages:
         except (ProjectNotFound, UpstreamUnavailable) as error:
             if not files:
                 raise
-            page = uploads.filtered(lambda found: replace(found, name=name, files=files), key)
+            page = uploads.filtered(lambda uploaded: replace(uploaded, name=name, files=files), key)
             is_stale = page.is_stale or isinstance(error, UpstreamUnavailable)
             return replace(page, name=name, is_stale=is_stale)
         page = page.filtered(lambda project: _beside(project, files), key)

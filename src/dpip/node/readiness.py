@@ -52,12 +52,12 @@ class Problem:
         """Return the JSON form."""
         # The hint may be that of any error.
         hint = self.hint if detailed else without_urls(self.hint)
-        found: dict[str, Any] = {"part": self.part, "message": self.message, "hint": hint}
+        fields: dict[str, Any] = {"part": self.part, "message": self.message, "hint": hint}
         if self.tasks:
-            found["tasks"] = list(self.tasks)
+            fields["tasks"] = list(self.tasks)
         if self.detail and detailed:
-            found["detail"] = self.detail
-        return found
+            fields["detail"] = self.detail
+        return fields
 
 
 class Readiness:
@@ -74,10 +74,10 @@ class Readiness:
     async def describe(self, *, detailed: bool) -> dict[str, Any]:
         """Return the JSON of `/readyz`; `detailed` is for the owner."""
         problems = await asyncio.to_thread(self.problems)
-        found: dict[str, Any] = {"status": "not-ready" if problems else "ok"}
+        description: dict[str, Any] = {"status": "not-ready" if problems else "ok"}
         if problems:
-            found["problems"] = [problem.as_dict(detailed=detailed) for problem in problems]
-        return found
+            description["problems"] = [problem.as_dict(detailed=detailed) for problem in problems]
+        return description
 
     def problems(self, disk_age: float = DISK_AGE) -> tuple[Problem, ...]:
         """Return the current problems; none if the node is ready.
@@ -87,8 +87,8 @@ class Readiness:
         """
         if time.monotonic() - self._disk_at > disk_age:
             self._disk, self._disk_at = disk_problem(self._settings.home), time.monotonic()
-        found = (self._upstream(), self._disk, self._routes(), self._background())
-        return tuple(problem for problem in found if problem is not None)
+        problems = (self._upstream(), self._disk, self._routes(), self._background())
+        return tuple(problem for problem in problems if problem is not None)
 
     async def log_changes(self) -> None:
         """Log new problems since the last call, and when all are solved."""

@@ -96,12 +96,12 @@ class SharedHome:
 
     async def _apply_settings(self) -> None:
         try:
-            found = await self._settings.reload_settings("")
+            reloaded = await self._settings.reload_settings("")
         except UsageError as error:
             log.warning("the changed settings are not used: %s", error.message)
         else:
-            if found["need_restart"]:
-                self._restart(", ".join(found["need_restart"]))
+            if reloaded["need_restart"]:
+                self._restart(", ".join(reloaded["need_restart"]))
 
     def _restart(self, changed: str) -> None:
         if not self._core.stop.is_set():

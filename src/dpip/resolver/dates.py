@@ -20,8 +20,8 @@ def date(text: str) -> float:
     """
     if (moment := _before_now(text)) is not None:
         return moment
-    found = _parsed(text)
-    return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp() + (
+    parsed = _parsed(text)
+    return (parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)).timestamp() + (
         86400 if len(text) <= len("2026-11-20") else 0
     )
 

@@ -76,9 +76,9 @@ def _verify(pin: Pin, path: Path) -> None:
     text = local_archives.wheel_metadata(path, pin.file.filename)
     if pin.read_from.kind != "wheel":
         return
-    found = records.from_metadata(sources.identified(text, pin.file), pin.file.filename)
-    if pin.read_from.url == pin.file.url and found != pin.record:
-        was, now = set(map(str, pin.record.requires)), set(map(str, found.requires))
+    downloaded = records.from_metadata(sources.identified(text, pin.file), pin.file.filename)
+    if pin.read_from.url == pin.file.url and downloaded != pin.record:
+        was, now = set(map(str, pin.record.requires)), set(map(str, downloaded.requires))
         change = ", ".join(sorted(now ^ was)) or "its fields"
         raise MetadataDiffers(
             f"{pin.file.filename} has other metadata than the index served: {change} differ"

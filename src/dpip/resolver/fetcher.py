@@ -107,8 +107,8 @@ class FactFetcher:
     def records(self) -> list[Dependencies]:
         """Return all dependency records fetched so far, newest versions first."""
         with self._changed:
-            found = [each for each in self._facts.values() if isinstance(each, Dependencies)]
-        return sorted(found, key=lambda each: version(each.version), reverse=True)
+            records = [each for each in self._facts.values() if isinstance(each, Dependencies)]
+        return sorted(records, key=lambda each: version(each.version), reverse=True)
 
     def fetch(self, request: FactRequest, timeout: float | None = None) -> None:
         """Fetch facts; return when any of them, `request.ahead` aside, has arrived or time is up.
@@ -147,16 +147,16 @@ class FactFetcher:
 
     def _lookup(self, key: Hashable, load: Callable[[], Fact]) -> Fact | None:
         """Return a fact from memory, else from the cache through `load`, else None."""
-        found: Fact | None = self._facts.get(key)
-        if found is None and key not in self._checked_cache:
+        fact: Fact | None = self._facts.get(key)
+        if fact is None and key not in self._checked_cache:
             # The cache is read once: facts that arrive later are added to `_facts`.
             self._checked_cache.add(key)
-            found = load()
-            if found is not None:
+            fact = load()
+            if fact is not None:
                 # A worker may have brought it meanwhile; then that one counts.
                 with self._changed:
-                    found = self._facts.setdefault(key, found)
-        return found
+                    fact = self._facts.setdefault(key, fact)
+        return fact
 
     def _start(
         self,
@@ -185,7 +185,7 @@ class FactFetcher:
         then: Callable[[Any], None],
     ) -> None:
         try:
-            found = read()
+            fact = read()
         except DpipError as error:
             # With this name, the message can say what has required the project
             # (`requirement_chain.py`).
@@ -199,16 +199,16 @@ class FactFetcher:
             # Otherwise the fact would stay pending, and the solver would wait for ever.
             self._finish(key, None, _WorkerCrashed(error))
         else:
-            self._finish(key, found, None)
+            self._finish(key, fact, None)
             # The solver will meet the same error and report it with its context.
             with suppress(DpipError):
-                then(found)
+                then(fact)
 
-    def _finish(self, key: Hashable, found: Any, error: DpipError | None) -> None:
+    def _finish(self, key: Hashable, fact: Any, error: DpipError | None) -> None:
         with self._changed:
             self._pending.discard(key)
             if error is None:
-                self._facts.setdefault(key, found)
+                self._facts.setdefault(key, fact)
             else:
                 self._failed[key] = error
             self._changed.notify_all()

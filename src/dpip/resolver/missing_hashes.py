@@ -42,16 +42,16 @@ def with_hashes(
     listed = dict.fromkeys(file for pin in solution.pins if not pin.url for file in pin.files)
     lacking = [file for file in listed if file.sha256 is None and is_wanted(file)]
     calls = (partial(_hashed, file, downloads, is_chosen=file in chosen) for file in lacking)
-    found = dict(zip(lacking, in_parallel(calls, MAX_TRANSFERS), strict=True))
+    hashes = dict(zip(lacking, in_parallel(calls, MAX_TRANSFERS), strict=True))
 
     def completed(pin: Pin) -> Pin:
-        files = tuple(filter(None, (found.get(file, file) for file in pin.files)))
+        files = tuple(filter(None, (hashes.get(file, file) for file in pin.files)))
         return replace(pin, file=files[0], files=files)
 
     warnings = (
         f"{file.filename} is left out: it is listed without a hash, and cannot be downloaded"
         for file in lacking
-        if found[file] is None
+        if hashes[file] is None
     )
     pins = tuple(map(completed, solution.pins))
     return replace(solution, pins=pins, warnings=(*solution.warnings, *warnings))

@@ -99,7 +99,7 @@ def read_everything(
         parts = parts if len(parts) <= MAX_PARTS else parts[:1]
     # The files in requirements/ are installed from the folder above.
     directory = path.absolute().parents[path.absolute().parent.name == "requirements"]
-    found = []
+    results = []
     for extras, groups in parts:
         reader = ProjectReader(files, directory, {}, keep_going=True)
         if is_project(path):
@@ -112,8 +112,8 @@ def read_everything(
             reader.add_group(str(path.with_name(pyproject.PROJECT_FILE)), group)
         inputs = reader.finish()
         local = _LocalPackages(reader, directory, target, with_archives=with_archives)
-        found.append((inputs, local.replace()))
-    return found
+        results.append((inputs, local.replace()))
+    return results
 
 
 def not_fetched(url: str, *, is_git: bool = False) -> str:
@@ -157,8 +157,8 @@ def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, 
         path: The archive on disk, under any name.
         filename: Its name on the index, such as "lamp-1.0.tar.gz".
     """
-    found = read_source(path, (pyproject.PROJECT_FILE,)).get(pyproject.PROJECT_FILE, b"")
-    return build_requires(found.decode("utf-8", "replace"), filename)
+    content = read_source(path, (pyproject.PROJECT_FILE,)).get(pyproject.PROJECT_FILE, b"")
+    return build_requires(content.decode("utf-8", "replace"), filename)
 
 
 class _LocalPackages:
@@ -265,9 +265,9 @@ class _LocalPackages:
         return file_url(wheel)
 
     def _add_wheel(self, path: Path, given: UserRequirement) -> None:
-        found = records.from_text(wheel_metadata(path, path.name), path.name)
-        self.inputs.excluded.append(found.name)
-        for each in found.requires:
+        record = records.from_text(wheel_metadata(path, path.name), path.name)
+        self.inputs.excluded.append(record.name)
+        for each in record.requires:
             meanings = {
                 algebra.given_extra(algebra.from_text(each.marker), extra)
                 for extra in ("", *given.requirement.extras)

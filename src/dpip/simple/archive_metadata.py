@@ -73,10 +73,10 @@ def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[by
     """
     directory = yield from zips.read_directory(size)
     yield from zips.read_members(directory, 0 if whole else directory.tail.start)
-    found = [entry for entry in directory.entries if is_metadata(entry.name, filename)]
-    if len(found) != 1:
-        raise InvalidArchive(f"the wheel has {len(found)} METADATA files instead of one")
-    return (yield from zips.read_content(directory, found[0], MAX_METADATA))
+    entries = [entry for entry in directory.entries if is_metadata(entry.name, filename)]
+    if len(entries) != 1:
+        raise InvalidArchive(f"the wheel has {len(entries)} METADATA files instead of one")
+    return (yield from zips.read_content(directory, entries[0], MAX_METADATA))
 
 
 def is_metadata(name: str, filename: str) -> bool:
@@ -164,12 +164,12 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
         raise InvalidArchive(
             "the file is both a tar and a zip file, or a zip file with data before it"
         )
-    found: dict[str, bytes] = {}
+    contents: dict[str, bytes] = {}
     with path.open("rb") as file:
         for member in read_tar(file, limit):
             if (name := _top_name(member.name)) in names:
-                _put(found, name, member.read(MAX_METADATA), member.size)
-    return found
+                _put(contents, name, member.read(MAX_METADATA), member.size)
+    return contents
 
 
 def read_metadata(path: Path, filename: str) -> bytes:
@@ -201,12 +201,12 @@ def _zip_source(size: int, names: Collection[str], limit: int) -> Steps[dict[str
     yield from zips.read_members(directory)
     if sum(entry.size for entry in directory.entries) > limit:
         raise InvalidArchive("decompresses to far more data than real archives")
-    found: dict[str, bytes] = {}
+    contents: dict[str, bytes] = {}
     for entry in directory.entries:
         if (name := _top_name(entry.name)) in names:
             content = yield from zips.read_content(directory, entry, MAX_METADATA)
-            _put(found, name, content, entry.size)
-    return found
+            _put(contents, name, content, entry.size)
+    return contents
 
 
 def _top_name(path: str) -> str:
@@ -215,8 +215,8 @@ def _top_name(path: str) -> str:
     return parts[1] if len(parts) == 2 else ""
 
 
-def _put(found: dict[str, bytes], name: str, content: bytes, size: int) -> None:
-    if len(content) != size or found.setdefault(name, content) != content:
+def _put(contents: dict[str, bytes], name: str, content: bytes, size: int) -> None:
+    if len(content) != size or contents.setdefault(name, content) != content:
         raise InvalidArchive(f"{name} is truncated, too large or duplicate")
 
 

@@ -558,9 +558,9 @@ async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
 
 
 def _headers(response: aiohttp.ClientResponse) -> dict[str, str]:
-    found = {name: ", ".join(response.headers.getall(name, ())) for name in HEADERS}
+    headers = {name: ", ".join(response.headers.getall(name, ())) for name in HEADERS}
     # aiohttp keeps bytes that are not UTF-8 as surrogates, which cannot be stored.
-    return {name: text.encode(errors="replace").decode() for name, text in found.items() if text}
+    return {name: text.encode(errors="replace").decode() for name, text in headers.items() if text}
 
 
 def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:

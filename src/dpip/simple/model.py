@@ -67,8 +67,8 @@ def versions_of(files: Iterable[File]) -> tuple[str, ...]:
 
     Other names than those of wheels and sdists are ignored.
     """
-    found = (version_in(file.filename) for file in files)
-    return tuple(dict.fromkeys(version for version in found if version is not None))
+    versions = (version_in(file.filename) for file in files)
+    return tuple(dict.fromkeys(version for version in versions if version is not None))
 
 
 def version_in(filename: str) -> str | None:

@@ -146,8 +146,8 @@ class PageResponse(msgspec.Struct, frozen=True):
     def max_age(self) -> int:
         """Seconds for which the index allows caches to use the response (RFC 9111)."""
         directives = self.headers.get("cache-control", "").lower()
-        found = _MAX_AGE.search(directives)
-        return int(found[1]) if found and "no-" not in directives else 0
+        match = _MAX_AGE.search(directives)
+        return int(match[1]) if match and "no-" not in directives else 0
 
     def with_files_named(self, filename: str) -> PageResponse:
         """Return the response with the files called `filename`, and few others.

@@ -211,9 +211,9 @@ def delete_partial_downloads(home: Path, now: float) -> int:
                 path.unlink()
     for path in Home(home).partial_downloads.glob("*.part"):
         with suppress(OSError):
-            if (found := path.stat()).st_mtime < now - PARTIAL_AGE:
+            if (status := path.stat()).st_mtime < now - PARTIAL_AGE:
                 path.unlink()
-                size += found.st_size
+                size += status.st_size
                 path.with_suffix(".sums").unlink()
     return size
 
@@ -296,14 +296,14 @@ class Limit:
         prefetched = stored_hashes(catalog, prefetched_names(self.databases.state))
         # Nothing here could delete the file of an upload. Sparing it keeps its CID and its record,
         # and the uploads of an older home until its first check has taken them out of the cache.
-        found = self.databases.state.listed_upload_hashes() | prefetched
+        hashes = self.databases.state.listed_upload_hashes() | prefetched
         if home.mirror_config.is_file():
             # A mirror must stay complete. What the owner's tools have got from other indexes is
             # only cached, and may go.
             of_extra_indexes = OwnerFiles(home.root)
             stored = (archive.sha256 for archive in catalog.archives())
-            found.update(sha256 for sha256 in stored if sha256 not in of_extra_indexes)
-        return found
+            hashes.update(sha256 for sha256 in stored if sha256 not in of_extra_indexes)
+        return hashes
 
     def forget(self, sha256: str) -> None:
         """Take an archive out of the catalog, unless it has just been uploaded too."""

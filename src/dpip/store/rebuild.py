@@ -122,8 +122,8 @@ async def complete_hashes(catalog: Catalog, archives: ArchiveStore, sha256: str)
     if (whole := archives.find(sha256, record.filename)) is None:
         # It is kept as chunks by now, or it is lost. Maintenance knows which.
         return
-    found, cid = await asyncio.to_thread(hash_archive, whole)
-    if found != sha256:
+    actual, cid = await asyncio.to_thread(hash_archive, whole)
+    if actual != sha256:
         if whole.is_permanent:
             # An upload stays, and needs its record when the right file is put back.
             log.warning("%s has the wrong SHA-256; run `dpip store verify`", record.filename)

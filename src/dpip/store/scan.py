@@ -116,7 +116,7 @@ class Scan:
         if sha256 in self._skipped:
             return
         try:
-            found = check_archive(
+            finding = check_archive(
                 self._contents,
                 sha256,
                 archive.filename,
@@ -127,16 +127,16 @@ class Scan:
         except Unavailable as error:
             self._report.problems.append(f"{archive.filename}: cannot be rebuilt here: {error}")
             return
-        if found is not None and found.kind == LOST:
+        if finding is not None and finding.kind == LOST:
             if not (self._catalog.archive(sha256) or self._contents.find(sha256)):
                 return  # The node has removed it meanwhile.
             if self._repair and is_recorded:
                 self._contents.remove(sha256)
                 self._catalog.drop_archive(sha256).result()
                 self._on_discard(sha256)
-                detail = f"{found.detail}; it will be downloaded again"
-                found = replace(found, detail=detail, repaired=True)
-        self._report.findings += [found] if found else []
+                detail = f"{finding.detail}; it will be downloaded again"
+                finding = replace(finding, detail=detail, repaired=True)
+        self._report.findings += [finding] if finding else []
         self._report.archives += 1
         self._report.hashed += deep
         self._report.size += archive.size * deep

@@ -38,11 +38,11 @@ class NetworkResolver:
         """Return the bundle and the node that supplied it, or (None, None)."""
         for node in self.get_state_providers(type(rid)):
             try:
-                found = self._network.request_handler.fetch_bundles(node=node, rids=[rid])
+                payload = self._network.request_handler.fetch_bundles(node=node, rids=[rid])
             except KoiError as error:
                 logger.info("%s: %s", node, error)
                 continue
-            for bundle in found.bundles:
+            for bundle in payload.bundles:
                 if bundle.rid == rid:
                     return bundle, node
         return None, None

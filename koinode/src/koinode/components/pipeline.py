@@ -52,7 +52,7 @@ class KnowledgePipeline:
 
     def install(self) -> None:
         """Register the current list `knowledge_handlers` with the processor."""
-        found = [
+        handlers = [
             handler
             if isinstance(handler, FunctionHandler)
             else FunctionHandler(
@@ -64,9 +64,9 @@ class KnowledgePipeline:
             for handler in self.knowledge_handlers
         ]
         late = {HandlerType.Network, HandlerType.Final}
-        if any(one.handler_type in late and one not in STANDARD_HANDLERS for one in found):
-            found.append(FunctionHandler(self._remember, HandlerType.Bundle))
-        self._node.processor.handlers[:] = found
+        if any(one.handler_type in late and one not in STANDARD_HANDLERS for one in handlers):
+            handlers.append(FunctionHandler(self._remember, HandlerType.Bundle))
+        self._node.processor.handlers[:] = handlers
 
     def _remember(self, _: Any, kobj: ProcessedObject) -> None:
         """Keep the bundle that an update is about to replace, for `prev_bundle`.

@@ -206,9 +206,9 @@ class EnvConfig(BaseSettings):
             super().__init__(**values)
         except ValidationError as error:
             missing = [
-                str(found["loc"][0]).upper()
-                for found in error.errors()
-                if found["type"] == "missing"
+                str(problem["loc"][0]).upper()
+                for problem in error.errors()
+                if problem["type"] == "missing"
             ]
             if not missing:
                 raise InvalidConfig(f"environment variable {describe_invalid(error)}") from None
@@ -402,8 +402,8 @@ def _write_identity(koi_net: KoiNetConfig, path: Path, key: Path) -> None:
         logger.warning("%s is missing: %s gets a new key, and a new RID", key, koi_net.node_name)
         path.unlink(missing_ok=True)
         return
-    found = {"rid": str(rid), "profile": to_plain(koi_net.node_profile)}
-    path.write_bytes(msgspec.json.encode(found))
+    identity = {"rid": str(rid), "profile": to_plain(koi_net.node_profile)}
+    path.write_bytes(msgspec.json.encode(identity))
 
 
 def _update(document: dict[str, Any], data: dict[str, Any], section: object) -> None:

@@ -25,12 +25,12 @@ OPERATOR_ERRORS = (AlreadyRunning, InvalidConfig, UnreadableKey, UnreadableState
 
 def describe_invalid(error: ValidationError) -> str:
     """Return the invalid keys with their reasons, as one line."""
-    found = []
+    problems = []
     for one in error.errors():
         reason = one["msg"].removeprefix("Value error, ")
         key = ".".join(str(part) for part in one["loc"] if part != "[key]")
-        found.append(f"{key}: {reason}" if key else reason)
-    return " ".join("; ".join(found).split())
+        problems.append(f"{key}: {reason}" if key else reason)
+    return " ".join("; ".join(problems).split())
 
 
 def describe_yaml(error: Exception) -> str:

@@ -96,10 +96,10 @@ def embedded_ipv4(address: Address) -> Address:
     if isinstance(address, ipaddress.IPv4Address):
         return address
     teredo = address.teredo
-    found = address.ipv4_mapped or address.sixtofour or (teredo[1] if teredo else None)
-    if found is None and any(address in network for network in _EMBEDDING):
-        found = ipaddress.IPv4Address(int(address) & 0xFFFFFFFF)
-    return found if found is not None and int(address) > 1 else address
+    embedded = address.ipv4_mapped or address.sixtofour or (teredo[1] if teredo else None)
+    if embedded is None and any(address in network for network in _EMBEDDING):
+        embedded = ipaddress.IPv4Address(int(address) & 0xFFFFFFFF)
+    return embedded if embedded is not None and int(address) > 1 else address
 
 
 def _is_never_called(address: Address) -> bool:

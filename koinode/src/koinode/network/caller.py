@@ -110,8 +110,8 @@ class Caller:
 
     def node_at(self, url: str) -> KoiNetNode | None:
         """Return the node whose profile has this base URL, unless another node has replaced it."""
-        found = self.graph.nodes_at(url)
-        return next((node for node in found if not self.peers.is_replaced(node)), None)
+        nodes = self.graph.nodes_at(url)
+        return next((node for node in nodes if not self.peers.is_replaced(node)), None)
 
     def _known(self, node: KoiNetNode, url: str | None) -> Endpoint:
         if self._contact is not None and node == self._contact.node:
@@ -183,8 +183,8 @@ class Caller:
 
     async def ask(self, endpoint: Endpoint, path: str, payload: Any, kind: type[T]) -> T:
         """Send a request and return the response; raise UnreachablePeer or UnusableAnswer."""
-        found, _ = await self.exchange(endpoint, path, payload, kind)
-        return found
+        answer, _ = await self.exchange(endpoint, path, payload, kind)
+        return answer
 
     async def exchange(
         self, endpoint: Endpoint, path: str, payload: Any, kind: type[T], *, headers: Any = None
@@ -345,8 +345,8 @@ class Caller:
 
 def _error_code(body: bytes) -> str:
     try:
-        found = msgspec.json.decode(body)
+        document = msgspec.json.decode(body)
     except (msgspec.MsgspecError, UnicodeError, RecursionError):
         return ""
-    code = found.get("error") if isinstance(found, dict) else None
+    code = document.get("error") if isinstance(document, dict) else None
     return code if isinstance(code, str) else ""

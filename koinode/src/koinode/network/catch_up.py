@@ -120,7 +120,7 @@ class CatchUp:
         changed = [manifest for manifest in page.changed if type(manifest.rid) in rid_types]
         await self._fetch(peer, node, self._wanted(changed))
         gone = [one for one in page.forgotten if type(one.rid) in rid_types]
-        self._accept([found for one in gone for found in self._forget_event(node, one)])
+        self._accept([event for one in gone for event in self._forget_event(node, one)])
 
     def _forget_event(self, node: KoiNetNode, gone: Forgotten) -> list[KnowledgeObject]:
         """Return a FORGET for an object, unless the cache holds a newer version of it.
@@ -150,14 +150,14 @@ class CatchUp:
         self._accept([_forget(node, rid) for rid in before if rid not in listed])
 
     def _wanted(self, manifests: Iterable[Manifest]) -> list[RID]:
-        found = []
+        wanted = []
         for manifest in manifests:
             mine = self._cached(manifest.rid)
             if manifest.rid != self._caller.identity.rid and (
                 mine is None or self._is_newer(manifest, mine)
             ):
-                found.append(manifest.rid)
-        return found
+                wanted.append(manifest.rid)
+        return wanted
 
     def _cached(self, rid: RID) -> Manifest | None:
         record = self._records.record(rid)

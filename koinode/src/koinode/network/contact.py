@@ -113,9 +113,9 @@ async def contact_successor(url: str, caller: Caller) -> list[KnowledgeObject]:
     await caller.introduce(peer)
     request = FetchBundles([peer.rid])
     answer = await caller.ask(peer, FETCH_BUNDLES_PATH, request, BundlesPayload)
-    found = [
+    objects = [
         KnowledgeObject.from_bundle(bundle, EventType.NEW, KnowledgeSource.External)
         for bundle in answer.bundles
         if bundle.rid == peer.rid
     ]
-    return [kobj.model_copy(update={"sender": peer.rid}) for kobj in found]
+    return [kobj.model_copy(update={"sender": peer.rid}) for kobj in objects]

@@ -90,8 +90,8 @@ class Delivery:
 
     def wake_all(self) -> None:
         """Start every lane with queued events, for example after a restart."""
-        found = [RID.from_string(text) for text in self._outbox.targets()]
-        self.wake([target for target in found if isinstance(target, KoiNetNode)])
+        targets = [RID.from_string(text) for text in self._outbox.targets()]
+        self.wake([target for target in targets if isinstance(target, KoiNetNode)])
 
     @property
     def busy(self) -> bool:

@@ -24,10 +24,10 @@ LookUp = Callable[[str, int], Sequence[tuple[Any, ...]]]
 
 def dialer(addresses: Addresses, look_up: LookUp | None = None) -> Dial:
     """Return a function `(host, port, timeout)` that opens a connection; raises OSError."""
-    found = look_up or system_look_up
+    resolve = look_up or system_look_up
 
     def dial(host: str, port: int, seconds: float) -> socket.socket:
-        infos = found(host, port)
+        infos = resolve(host, port)
         try:
             for *_, where in infos:
                 address = literal(where[0])
@@ -50,13 +50,13 @@ def _first(infos: Sequence[tuple[Any, ...]], host: str, seconds: float) -> socke
     """Return a connection to the first address that accepts one."""
     failed = OSError(f"{host} has no address")
     for family, kind, proto, _, where in infos:
-        found = socket.socket(family, kind, proto)
+        sock = socket.socket(family, kind, proto)
         try:
-            found.settimeout(seconds)
-            found.connect(where)
+            sock.settimeout(seconds)
+            sock.connect(where)
         except OSError as error:
-            found.close()
+            sock.close()
             failed = error
         else:
-            return found
+            return sock
     raise failed

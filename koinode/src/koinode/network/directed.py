@@ -63,12 +63,12 @@ class DirectedGraph:
     @property
     def adj(self) -> dict[KoiNetNode, dict[KoiNetNode, dict[str, KoiNetEdge]]]:
         """Each node with its subscribers and the edges to them."""
-        found: dict[KoiNetNode, dict[KoiNetNode, dict[str, KoiNetEdge]]] = {
+        adjacency: dict[KoiNetNode, dict[KoiNetNode, dict[str, KoiNetEdge]]] = {
             node: {} for node in self.nodes
         }
         for (source, target), data in list(self._edges.items()):
-            found.setdefault(source, {})[target] = dict(data)
-        return found
+            adjacency.setdefault(source, {})[target] = dict(data)
+        return adjacency
 
     @property
     def graph(self) -> dict[str, Any]:
@@ -91,8 +91,8 @@ class DirectedGraph:
         self, source: KoiNetNode, target: KoiNetNode, default: Any = None
     ) -> dict[str, KoiNetEdge] | Any:
         """Return `{"rid": edge RID}` of the edge between two nodes."""
-        found = self._edges.get((source, target))
-        return default if found is None else dict(found)
+        edge = self._edges.get((source, target))
+        return default if edge is None else dict(edge)
 
     def successors(self, node: KoiNetNode) -> Iterator[KoiNetNode]:
         """Yield the subscribers of a node."""

@@ -119,7 +119,7 @@ class NetworkGraph:
     def get_edges(self, direction: Direction | None = None) -> list[KoiNetEdge]:
         """Return this node's edges: incoming ("in"), outgoing ("out"), or all."""
         me = self.identity.rid
-        found = []
+        edges = []
         for rid in self.edges_of(me):
             edge = self._edges.get(rid)
             if edge is None or self.edge_between(edge.source, edge.target) != rid:
@@ -127,8 +127,8 @@ class NetworkGraph:
             if (direction != "in" and edge.source == me) or (
                 direction != "out" and edge.target == me
             ):
-                found.append(rid)
-        return found
+                edges.append(rid)
+        return edges
 
     def get_neighbors(
         self,

@@ -147,8 +147,8 @@ class NetworkInterface:
         """Return whether the first contact is a neighbour, or this node itself."""
         if self.contact is None:
             return False
-        found = self.peers.get(self.contact.url)  # the URL need not be the one in its profile
-        node = self.contact.rid or (found.rid if found else None)
+        peer = self.peers.get(self.contact.url)  # the URL need not be the one in its profile
+        node = self.contact.rid or (peer.rid if peer else None)
         if node is None:
             is_own = self.identity.rid in self.graph.nodes_at(self.contact.url)
             return is_own or self._has_neighbor_at(self.contact.url)
@@ -171,9 +171,9 @@ class NetworkInterface:
 
     async def _contact_successor(self, url: str) -> None:
         try:
-            found = await contact_successor(url, self.caller)
-            if found and self.on_found is not None:
-                self.on_found(found)
+            objects = await contact_successor(url, self.caller)
+            if objects and self.on_found is not None:
+                self.on_found(objects)
         except KoiError as error:
             logger.info("cannot contact the new node at %s: %s", url, error)
         finally:
@@ -343,7 +343,7 @@ class NetworkInterface:
 
     def _polled(self) -> Sequence[tuple[KoiNetNode | None, str | None]]:
         partial = self.identity.profile.node_type == NodeType.PARTIAL
-        found: list[tuple[KoiNetNode | None, str | None]] = []
+        providers: list[tuple[KoiNetNode | None, str | None]] = []
         for node in self.graph.get_neighbors():
             profile = self.graph.get_node_profile(node)
             edge = self.graph.get_edge_profile(source=node, target=self.identity.rid)
@@ -351,10 +351,14 @@ class NetworkInterface:
             if profile is None or profile.node_type != NodeType.FULL or not asks:
                 continue
             if not self.peers.is_replaced(node) or not self._has_neighbor_at(profile.base_url):
-                found.append((node, None))
-        if partial and self.contact is not None and not (found and self._is_contact_connected()):
-            found.append((self.contact.rid, self.contact.url))
-        return found
+                providers.append((node, None))
+        if (
+            partial
+            and self.contact is not None
+            and not (providers and self._is_contact_connected())
+        ):
+            providers.append((self.contact.rid, self.contact.url))
+        return providers
 
     async def _poll_one(
         self, node: KoiNetNode | None, url: str | None

@@ -84,10 +84,10 @@ class ResponseHandler:
     ) -> ManifestsPayload:
         """Return manifests by RID or, if the request has no RIDs, by type."""
         missing: list[RID] = []
-        found = [
+        manifests = [
             decode(blob, Manifest) for blob in self._answers(requester).manifests(req, missing)
         ]
-        return ManifestsPayload(found, missing)
+        return ManifestsPayload(manifests, missing)
 
     def fetch_bundles(
         self, req: FetchBundles, requester: KoiNetNode | None = None
@@ -95,8 +95,8 @@ class ResponseHandler:
         """Return bundles by RID."""
         missing: list[RID] = []
         blobs = self._answers(requester).by_rid(req.rids, missing, "bundle")
-        found = [decode(blob, Bundle) for blob in blobs]
-        return BundlesPayload(found, missing)
+        bundles = [decode(blob, Bundle) for blob in blobs]
+        return BundlesPayload(bundles, missing)
 
     def stream(
         self, req: FetchRids | FetchManifests | FetchBundles, requester: KoiNetNode | None = None

@@ -155,13 +155,13 @@ class CheckedResolver:
     async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[dict[str, Any]]:
         """Return the addresses of a host; raise ForbiddenAddress if one of them is forbidden."""
         del family  # aiohttp passes this argument by name; all families are looked up
-        found = []
+        addresses = []
         for text in await self._look_up(host, port):
             address = literal(text)
             if address is None:
                 continue
             self._policy.check_address(address, host, port)
-            found.append(
+            addresses.append(
                 {
                     "hostname": host,
                     "host": text,
@@ -171,7 +171,7 @@ class CheckedResolver:
                     "flags": socket.AI_NUMERICHOST,
                 }
             )
-        return found
+        return addresses
 
     async def close(self) -> None:
         """Do nothing: there are no open resources."""

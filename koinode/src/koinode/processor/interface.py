@@ -383,22 +383,22 @@ class ProcessorInterface:
 
         Raises QueueFull if the queue is full, InvalidContents if no object was given.
         """
-        found = kobj
+        knowledge = kobj
         if event is not None:
-            found = KnowledgeObject.from_event(event, source)
-            found.sender = sender or getattr(event, "sender", None)
+            knowledge = KnowledgeObject.from_event(event, source)
+            knowledge.sender = sender or getattr(event, "sender", None)
         elif bundle is not None:
-            found = KnowledgeObject.from_bundle(bundle, event_type, source)
+            knowledge = KnowledgeObject.from_bundle(bundle, event_type, source)
         elif manifest is not None:
-            found = KnowledgeObject.from_manifest(manifest, event_type, source)
+            knowledge = KnowledgeObject.from_manifest(manifest, event_type, source)
         elif rid is not None:
-            found = KnowledgeObject.from_rid(rid, event_type, source)
-        if found is None:
+            knowledge = KnowledgeObject.from_rid(rid, event_type, source)
+        if knowledge is None:
             raise InvalidContents("one of rid, manifest, bundle, event or kobj is needed")
-        found.sender = found.sender or sender
+        knowledge.sender = knowledge.sender or sender
         if not (isinstance(event, ReceivedEvent) and event.lane):
-            self.accept([found])
-        elif self._inbox.add([found], batch=SequenceRange(event.lane, event.seq, event.seq)):
+            self.accept([knowledge])
+        elif self._inbox.add([knowledge], batch=SequenceRange(event.lane, event.seq, event.seq)):
             self.wake()
 
     def accept(self, kobjs: Sequence[KnowledgeObject], *, later: bool = False) -> None:

@@ -114,10 +114,10 @@ def _complete(
     if isinstance(seen, StopChain):
         return None
     if seen.contents is None:
-        found = yield Fetch("bundle", seen.rid, origin, seen.sender)
-        if found is None:
+        bundle = yield Fetch("bundle", seen.rid, origin, seen.sender)
+        if bundle is None:
             return None
-        seen.manifest, seen.contents = found.manifest, found.contents
+        seen.manifest, seen.contents = bundle.manifest, bundle.contents
         if not gate(seen):
             return None
     return seen

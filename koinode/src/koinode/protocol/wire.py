@@ -191,8 +191,8 @@ def _canonical(plain: Any, kind: type[Any], *, keep: bool) -> bytes:
 
 def _manifests(plain: dict[str, Any]) -> list[dict[str, Any]]:
     holders = [*(plain.get("events") or ()), *(plain.get("bundles") or ())]
-    found = [holder.get("manifest") for holder in holders]
-    return [manifest for manifest in [*found, *(plain.get("manifests") or ())] if manifest]
+    manifests = [holder.get("manifest") for holder in holders]
+    return [manifest for manifest in [*manifests, *(plain.get("manifests") or ())] if manifest]
 
 
 # The four checks of the signed protocol

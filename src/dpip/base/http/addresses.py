@@ -36,7 +36,7 @@ def is_inside(
 
 def is_loopback(host: str) -> bool:
     """Return whether a host name or an address can only mean this machine."""
-    return host == "localhost" or bool((found := parse_address(host)) and found.is_loopback)
+    return host == "localhost" or bool((address := parse_address(host)) and address.is_loopback)
 
 
 def parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -213,12 +213,12 @@ class AsyncTransport:
         if not is_index:
             return response
         # As in pip, the keyring is asked only after a 401. It may start a program, which blocks.
-        found = await asyncio.to_thread(self.credentials.ask_keyring, url)
-        if found is None or found == known:
+        authorization = await asyncio.to_thread(self.credentials.ask_keyring, url)
+        if authorization is None or authorization == known:
             # The same request would get the same answer.
             return response
         response.release()
-        return await self._send(url, headers, found, data, raw=raw)
+        return await self._send(url, headers, authorization, data, raw=raw)
 
     async def _send(
         self,
@@ -282,8 +282,8 @@ class AsyncTransport:
         """
         if not self._is_index_private:
             with contextlib.suppress(OSError):
-                found = await self.pool.hosts.resolve(self._index.hostname or "")
-                self._is_index_private = any(not is_public(each["host"]) for each in found)
+                addresses = await self.pool.hosts.resolve(self._index.hostname or "")
+                self._is_index_private = any(not is_public(each["host"]) for each in addresses)
         if not self._is_index_private:
             raise PrivateAddress(
                 f"{without_credentials(url)} leads to {address}, a private address, but the index"
@@ -313,9 +313,9 @@ def _as_written(url: str) -> URL:
     return URL(f"{URL(f'{parts.scheme}://{parts.netloc}')}{target}", encoded=True)
 
 
-def _open_socket(found: AddrInfoType) -> socket.socket:
+def _open_socket(address_info: AddrInfoType) -> socket.socket:
     """Return a socket for an address that was looked up. Raises PermissionError."""
-    family, kind, protocol, _, place = found
+    family, kind, protocol, _, place = address_info
     refused, address = _refusals.get(), str(place[0])
     if refused is not None and not is_public(address):
         refused.append(address)

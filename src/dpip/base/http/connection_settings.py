@@ -99,8 +99,8 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> ConnectionSetti
     """Return the settings in environment variables. `PIP_…` variables have priority."""
 
     def value(*names: str) -> str:
-        found = (environ.get(each) for name in names for each in (name.lower(), name))
-        return next(filter(None, found), "")
+        values = (environ.get(each) for name in names for each in (name.lower(), name))
+        return next(filter(None, values), "")
 
     bundles = map(value, ("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"))
     return ConnectionSettings(
@@ -163,7 +163,7 @@ def _context(
 def _system_certificates() -> list[str]:
     """Return where the system has its certificates; not every Python's OpenSSL knows."""
     known = ssl.get_default_verify_paths()
-    found = [path for path in (known.cafile, known.capath) if path]
-    if not known.cafile and not any(Path(path).glob("*.0") for path in found):
-        found += [path for path in BUNDLES if Path(path).is_file()][:1]
-    return found
+    paths = [path for path in (known.cafile, known.capath) if path]
+    if not known.cafile and not any(Path(path).glob("*.0") for path in paths):
+        paths += [path for path in BUNDLES if Path(path).is_file()][:1]
+    return paths

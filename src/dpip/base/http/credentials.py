@@ -72,16 +72,16 @@ class Credentials:
             if self._use_keyring and host not in self._asked:
                 self._asked.add(host)
                 user = (own or self._logins.get((scheme, host.lower())) or ("",))[0]
-                found = _from_keyring((self._index_of(bare), host), user or None)
-                if found:
-                    self._logins[scheme, host.lower()] = found
+                entry = _from_keyring((self._index_of(bare), host), user or None)
+                if entry:
+                    self._logins[scheme, host.lower()] = entry
         return self.find(bare)
 
     def _of_host(self, url: str) -> Login | None:
         scheme, host = urlsplit(url)[:2]
         schemes = ("https", "http") if scheme == "https" else (scheme,)
-        found = [self._logins.get((each, host.lower())) for each in schemes]
-        known = next(filter(None, found), None)
+        candidates = [self._logins.get((each, host.lower())) for each in schemes]
+        known = next(filter(None, candidates), None)
         if known is not None and known[1]:
             return known
         named = self._netrc.authenticators(urlsplit(url).hostname or "") if self._netrc else None
@@ -132,10 +132,10 @@ class RenewedLogin:
 
     def find(self, url: str) -> str | None:
         """Return the Authorization value of a URL."""
-        found = self._credentials.find(url)
-        if found is not None:
+        authorization = self._credentials.find(url)
+        if authorization is not None:
             self._on_use()
-        return found
+        return authorization
 
     def ask_keyring(self, url: str) -> str | None:
         """Return the Authorization value for a second attempt, after a 401."""
@@ -183,8 +183,8 @@ def _from_keyring(services: Iterable[str], user: str | None) -> Login | None:
 def _of_library(service: str, user: str | None) -> Login | None:
     keyring = import_module("keyring")
     if hasattr(keyring, "get_credential"):
-        found = keyring.get_credential(service, user)
-        return (found.username or user or "", found.password) if found else None
+        credential = keyring.get_credential(service, user)
+        return (credential.username or user or "", credential.password) if credential else None
     # Libraries before version 15 know passwords of users only.
     password = keyring.get_password(service, user) if user else None
     return (str(user), password) if password else None
@@ -200,7 +200,7 @@ def _of_command(service: str, user: str | None) -> Login | None:
             as_in_shell(["keyring", *arguments]), stdin=subprocess.DEVNULL, capture_output=True,
             text=True, timeout=60, check=True,
         ).stdout.strip("\r\n")  # fmt: skip
-        found = {"username": user, "password": output} if user else json.loads(output)
-        return (str(found["username"]), str(found["password"])) if output else None
+        credential = {"username": user, "password": output} if user else json.loads(output)
+        return (str(credential["username"]), str(credential["password"])) if output else None
     except (OSError, subprocess.SubprocessError, ValueError, LookupError, TypeError):
         return None

@@ -50,8 +50,10 @@ class HostLookup:
             try:
                 # RFC 6761, which not every system follows. IPFS gateways redirect to such names.
                 name = "localhost" if host.lower().endswith(".localhost") else host
-                found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-                answer.addresses = [(each[0], str(each[4][0]), _scope(each[4])) for each in found]
+                address_infos = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+                answer.addresses = [
+                    (each[0], str(each[4][0]), _scope(each[4])) for each in address_infos
+                ]
                 answer.until = time.monotonic() + LIFETIME
             except BaseException as error:  # noqa: BLE001 - raised below, for all who wait
                 answer.error, answer.until = error, 0.0

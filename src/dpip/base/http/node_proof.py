@@ -55,12 +55,12 @@ def require_proof(connection: socket.socket, token: str) -> int:
             break
         answer += piece
     connection.settimeout(timeout)
-    found = _ANSWER.search(answer)
-    if not found or not hmac.compare_digest(
-        found[2].decode(), proof(token, nonce, int(found[1]), *ends)
+    match = _ANSWER.search(answer)
+    if not match or not hmac.compare_digest(
+        match[2].decode(), proof(token, nonce, int(match[1]), *ends)
     ):
         raise NotOurNode("the process on this port is not the node of this home")
-    return int(found[1])
+    return int(match[1])
 
 
 def owner_token_in(authorization: str) -> str:

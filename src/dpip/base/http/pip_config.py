@@ -114,7 +114,7 @@ def environment_python(environ: Mapping[str, str] = os.environ) -> Path:
     pythons = [environment_program(folder) for folder in folders if folder]
     pythons.append(Path(sys.executable))
     # PATH is searched only if none of these has pip.
-    on_path = (Path(found) for name in ("python3", "python") if (found := find_program(name)))
+    on_path = (Path(program) for name in ("python3", "python") if (program := find_program(name)))
     for python in chain(pythons, on_path):
         if python.is_file() and has_pip(python):
             return python
@@ -158,8 +158,8 @@ def pip_settings(
     for path in (path for kind in _KINDS for path in files.get(kind, ()) if path.is_file()):
         # pip reports invalid files itself.
         with contextlib.suppress(ValueError):
-            for section, found in in_file(path, before_setup=before_setup).items():
-                values.setdefault(section, {}).update(found)
+            for section, options in in_file(path, before_setup=before_setup).items():
+                values.setdefault(section, {}).update(options)
     return PipSettings(values)
 
 
@@ -275,13 +275,13 @@ def pip_index(own_url: str, environ: Mapping[str, str], *, undo_setup: bool = Fa
         return named
     # If the variable names the node, the files decide. pip must not see it, or it would win again.
     environ = {name: value for name, value in environ.items() if name != "PIP_INDEX_URL"}
-    found = settings_on(["index-url"], environ).get("index-url")
-    if found and (undo_setup or is_on_node(found, own_url)):
-        found = pip_settings(environ, before_setup=True).get("index-url")
-    if found is None or is_on_node(found, own_url):
+    index_url = settings_on(["index-url"], environ).get("index-url")
+    if index_url and (undo_setup or is_on_node(index_url, own_url)):
+        index_url = pip_settings(environ, before_setup=True).get("index-url")
+    if index_url is None or is_on_node(index_url, own_url):
         # If the user has written the node's URL by hand, nothing says what was there before.
         return None
-    return found
+    return index_url
 
 
 def is_on_node(url: str, node_url: str) -> bool:
@@ -310,7 +310,7 @@ def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:
 
     def ask() -> str:
         # Only the paths are kept, because values may be passwords.
-        found: dict[str, list[str]] = {}
+        by_kind: dict[str, list[str]] = {}
         kind = ""
         for line in run_pip(python, "config", "debug", environ=environ).splitlines():
             if not line.startswith(" "):
@@ -319,8 +319,8 @@ def pip_files(environ: Mapping[str, str]) -> dict[str, list[Path]]:
             is_value = line.startswith("   ")
             path = line.rpartition(", exists: ")[0].strip()
             if path and not is_value:
-                found.setdefault(kind, []).append(path)
-        return json.dumps(found)
+                by_kind.setdefault(kind, []).append(path)
+        return json.dumps(by_kind)
 
     files = json.loads(cached_output(python, ["files"], environ, ask))
     return {kind: [*map(Path, paths)] for kind, paths in files.items()}
@@ -355,11 +355,11 @@ def connection_settings(environ: Mapping[str, str] = os.environ) -> ConnectionSe
     # pip's settings are written as its variables, so that one function ranks them against those
     # of other programs, such as HTTPS_PROXY.
     named = {variable: text for key, variable in _CONNECTION.items() if (text := pip.get(key))}
-    found = from_environment({**environ, **named})
+    settings = from_environment({**environ, **named})
     # The node has another working directory.
-    return found._replace(
-        certificates=tuple(map(_absolute, found.certificates)),
-        client_certificate=_absolute(found.client_certificate),
+    return settings._replace(
+        certificates=tuple(map(_absolute, settings.certificates)),
+        client_certificate=_absolute(settings.client_certificate),
     )
 
 
@@ -482,9 +482,9 @@ def pip_of(python: Path) -> Path | None:
     """Return the directory of a Python's pip; None if it is not in the usual place."""
     root = environment_of(python)
     patterns = ("lib/python*/*-packages/pip", "Lib/site-packages/pip")
-    found = [path for pattern in patterns for path in root.glob(pattern)]
+    paths = [path for pattern in patterns for path in root.glob(pattern)]
     # Several Pythons may share a prefix. Then it is not known which pip belongs to this one.
-    return found[0] if len(found) == 1 else None
+    return paths[0] if len(paths) == 1 else None
 
 
 def user_environment(environ: Mapping[str, str]) -> dict[str, str]:

@@ -54,7 +54,7 @@ class PublicHost(NamedTuple):
         if len(segments) <= len(self.segments):
             return False
         pairs = zip(self.segments, segments, strict=False)
-        return all(wanted in {"*", found} for wanted, found in pairs)
+        return all(wanted in {"*", actual} for wanted, actual in pairs)
 
 
 class PublicHosts:

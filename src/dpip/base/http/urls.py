@@ -58,7 +58,7 @@ def without_urls(text: str) -> str:
     """Return a message without URLs and their hosts. That of an index may hold a token."""
     # A message may quote a request, and the time for the search grows faster than its length.
     text = text[:_LONGEST_MESSAGE]
-    hosts = {found["host"] for found in re.finditer(_URL_IN_TEXT, text)} - {""}
+    hosts = {match["host"] for match in re.finditer(_URL_IN_TEXT, text)} - {""}
     text = re.sub(_URL_IN_TEXT, "[hidden URL]", text)
     for host in hosts:
         text = re.sub(rf"\b{re.escape(host)}\b", "[hidden host]", text)

@@ -41,8 +41,10 @@ def trusted_in_keychains(certificates: str, settings: Iterable[dict[str, Any]]) 
 
     def is_trusted(pem: str) -> bool:
         digest = hashlib.sha1(ssl.PEM_cert_to_DER_cert(pem), usedforsecurity=False).hexdigest()
-        found = results.get(digest, set())
-        return _DENY not in found and not found.isdisjoint({_TRUST_ROOT, _TRUST_AS_ROOT})
+        trust_results = results.get(digest, set())
+        return _DENY not in trust_results and not trust_results.isdisjoint(
+            {_TRUST_ROOT, _TRUST_AS_ROOT}
+        )
 
     return "".join(f"{pem}\n" for pem in filter(is_trusted, _PEM.findall(certificates)))
 

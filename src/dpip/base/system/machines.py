@@ -124,13 +124,13 @@ def other_keeper(
         if not is_claimed:
             _create(path, ours)
         # Most guests learn it here, so hundreds of them do not queue for a lock.
-        found = Claim.decode(path.read_bytes())
-        if not found.is_same_machine(ours):
+        claim = Claim.decode(path.read_bytes())
+        if not claim.is_same_machine(ours):
             ours = ours._replace(has_locks=_has_locks(folder))
             is_job = any(map(os.environ.get, _JOB_VARIABLES))
-            if not ours.may_replace(found, is_job=is_job) or stays_guest():
-                return found.host
-        return _hold(path, ours, found)
+            if not ours.may_replace(claim, is_job=is_job) or stays_guest():
+                return claim.host
+        return _hold(path, ours, claim)
     return None
 
 
@@ -165,10 +165,10 @@ def _hold(path: Path, ours: Claim, replaceable: Claim) -> str | None:
 
         try:
             lock(fcntl.LOCK_EX, _TURN)
-            found = Claim.decode(os.pread(file, 4096, 0))
-            if not found.is_same_machine(ours):
-                if found != replaceable or not lock(fcntl.LOCK_EX | fcntl.LOCK_NB, _USE):
-                    return found.host
+            claim = Claim.decode(os.pread(file, 4096, 0))
+            if not claim.is_same_machine(ours):
+                if claim != replaceable or not lock(fcntl.LOCK_EX | fcntl.LOCK_NB, _USE):
+                    return claim.host
                 # In place: the locks belong to this very file, and a full disk has room for it.
                 os.ftruncate(file, os.pwrite(file, ours.encode(), 0))
             lock(fcntl.LOCK_SH, _USE)
@@ -199,7 +199,7 @@ def locks_reach(folder: Path, mounts: str) -> bool:
     deepest = Path("/")
     for line in mounts.splitlines():
         _, escaped, its_kind, its_options, *_ = line.split(" ")
-        place = Path(re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), escaped))
+        place = Path(re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), escaped))
         # Of two mounts in one place, the later one hides the other.
         if folder.is_relative_to(place) and place.is_relative_to(deepest):
             deepest, kind, options = place, its_kind, its_options.split(",")
@@ -224,7 +224,7 @@ def make_local_folder(shared: Path) -> Path:
     folder = local_folder(shared)
     folder.mkdir(mode=0o700, exist_ok=True)
     # Other users of the machine can guess its name.
-    found = folder.lstat()
-    if not (stat.S_ISDIR(found.st_mode) and found.st_uid == user_id() and is_private(folder)):
+    status = folder.lstat()
+    if not (stat.S_ISDIR(status.st_mode) and status.st_uid == user_id() and is_private(folder)):
         raise PermissionError(errno.EACCES, f"{folder} belongs to another user")
     return folder

@@ -61,8 +61,8 @@ def uv_configuration(scope: str, environ: Mapping[str, str]) -> Path:
         return (_roaming if _IS_WINDOWS else _configuration)(environ) / "uv" / "uv.toml"
     shared = [*_shared_configuration(environ), Path("/etc")]
     folders = [_program_data(environ)] if _IS_WINDOWS else shared
-    found = [folder / "uv" / "uv.toml" for folder in folders]
-    return next((path for path in found if path.is_file()), found[-1])
+    paths = [folder / "uv" / "uv.toml" for folder in folders]
+    return next((path for path in paths if path.is_file()), paths[-1])
 
 
 def pdm_configuration(environ: Mapping[str, str]) -> Path:
@@ -95,16 +95,16 @@ def shell_startup_files(environ: Mapping[str, str], *, for_all_users: bool) -> l
     home, shell = Path.home(), Path(environ.get("SHELL") or "bash").name
     # At a login, bash reads only the first of these that exists, so a new one would hide .profile.
     of_bash = [home / name for name in (".bash_profile", ".bash_login") if (home / name).is_file()]
-    found = [home / ".profile", *of_bash[:1]]
+    paths = [home / ".profile", *of_bash[:1]]
     if shell in {"bash", "sh"} or (home / ".bashrc").is_file():
-        found.append(home / ".bashrc")
+        paths.append(home / ".bashrc")
     of_zsh = Path(environ.get("ZDOTDIR") or home)
     if shell == "zsh" or (of_zsh / ".zshrc").is_file():
-        found.append(of_zsh / ".zshenv")
+        paths.append(of_zsh / ".zshenv")
     of_fish = _configuration(environ) / "fish"
     if shell == "fish" or of_fish.is_dir():
-        found.append(of_fish / "conf.d" / "dpip.fish")
-    return found
+        paths.append(of_fish / "conf.d" / "dpip.fish")
+    return paths
 
 
 def uv_data(environ: Mapping[str, str]) -> Path:

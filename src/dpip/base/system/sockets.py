@@ -46,8 +46,8 @@ def client_socket(client: Sequence[Any], server: Sequence[Any]) -> ClientSocket 
 
 def is_other_user(client: Sequence[Any], server: Sequence[Any]) -> bool:
     """Return whether a connection comes from a user other than this one and root; needs /proc."""
-    found = client_socket(client, server)
-    return found is not None and found.user not in {0, user_id()}
+    entry = client_socket(client, server)
+    return entry is not None and entry.user not in {0, user_id()}
 
 
 def client_commands(client: Sequence[Any], server: Sequence[Any], mark: str) -> Iterator[list[str]]:
@@ -57,18 +57,18 @@ def client_commands(client: Sequence[Any], server: Sequence[Any], mark: str) -> 
     """
     if not HAS_PROC:
         yield from _commands_by_psutil((*client[:2], *server[:2]))
-    elif found := client_socket(client, server):
+    elif entry := client_socket(client, server):
         for process in started_with(mark):
             with contextlib.suppress(OSError):
-                if any(_is_socket(link, found.inode) for link in (process / "fd").iterdir()):
+                if any(_is_socket(link, entry.inode) for link in (process / "fd").iterdir()):
                     yield os.fsdecode((process / "cmdline").read_bytes()).split("\0")
 
 
 def _commands_by_psutil(ends: tuple[Any, ...]) -> Iterator[list[str]]:
     import psutil
 
-    def fits(found: Any) -> bool:
-        return (*found.laddr, *found.raddr) == ends
+    def fits(connection: Any) -> bool:
+        return (*connection.laddr, *connection.raddr) == ends
 
     children = psutil.Process().children(recursive=True)
     # Windows has one table for all processes. On a Mac, only root may read that.

@@ -104,11 +104,13 @@ if sys.platform == "win32":
     @functools.cache
     def _user() -> str:
         """Return the security identifier of this user, such as "S-1-5-21-…"."""
-        found = (c_void_p * 32)()  # begins with the address of the identifier, which follows
-        size = ctypes.sizeof(found)
-        _check(_security.GetTokenInformation(_OWN_TOKEN, _TOKEN_USER, found, size, byref(DWORD())))
+        token_user = (c_void_p * 32)()  # begins with the address of the identifier, which follows
+        size = ctypes.sizeof(token_user)
+        _check(
+            _security.GetTokenInformation(_OWN_TOKEN, _TOKEN_USER, token_user, size, byref(DWORD()))
+        )
         with _allocated(LPWSTR()) as text:
-            _check(_security.ConvertSidToStringSidW(c_void_p(found[0]), byref(text)))
+            _check(_security.ConvertSidToStringSidW(c_void_p(token_user[0]), byref(text)))
             return str(text.value)
 
     @contextmanager

@@ -42,11 +42,11 @@ async def read_remote_metadata(filename: str, size: int, read: Read) -> bytes:
     try:
         while True:
             if data is None or len(data) <= QUICK:
-                wanted, found = _next(steps, data)
+                wanted, metadata = _next(steps, data)
             else:
-                wanted, found = await asyncio.to_thread(_next, steps, data)
+                wanted, metadata = await asyncio.to_thread(_next, steps, data)
             if wanted is None:
-                return found
+                return metadata
             data = await read(*wanted)
     except InvalidArchive as error:
         raise NotAWheel(f"{filename}: {error}") from None

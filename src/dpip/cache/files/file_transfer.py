@@ -158,7 +158,7 @@ class FileTransfer:
             await self._resume()
             if (copy := await self._complete()) is not None:
                 return copy
-            found = Transferred(*await self._writer.finish(), self._writer.blake2b)
+            result = Transferred(*await self._writer.finish(), self._writer.blake2b)
         finally:
             self._stop_preview()
             await self._writer.close()
@@ -167,7 +167,7 @@ class FileTransfer:
         if not self.download.matches_preview(self.path):
             message = f"{self.record.filename}: a range from the index differs from the file"
             raise UpstreamInvalid(message, retry_after=0)
-        return found
+        return result
 
     def _new_writer(self) -> PartWriter:
         has_digest = self.record.digest_path is not None
@@ -177,13 +177,13 @@ class FileTransfer:
         """Take over what an earlier download has left, and decide how soon clients may read."""
         download, writer = self.download, self._writer
         await writer.resume()
-        if writer.found is PartState.DAMAGED:
+        if writer.part_state is PartState.DAMAGED:
             # A client of the earlier download may have bytes that can no longer be verified.
             await self._editions.increment(download.key)
         download.edition = self._editions.get(download.key)
 
-        self._has_failed_before = download.edition > 0 or writer.found is not PartState.NOTHING
-        if writer.found is PartState.UNKNOWN:
+        self._has_failed_before = download.edition > 0 or writer.part_state is not PartState.NOTHING
+        if writer.part_state is PartState.UNKNOWN:
             # Nothing shows that the bytes on disk are intact, so clients wait for the hash.
             download.check_delay = inf
         elif self._has_failed_before:
@@ -377,6 +377,6 @@ class FileTransfer:
         """Return a range from the first trusted source that can be asked; see `Sink`."""
         for reader in self._readers:
             is_usable = reader.is_trusted and reader not in self._errors
-            if is_usable and (found := await reader.read_range(offset, length)) is not None:
-                return found
+            if is_usable and (sampled := await reader.read_range(offset, length)) is not None:
+                return sampled
         return None

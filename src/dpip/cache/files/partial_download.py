@@ -290,7 +290,7 @@ class PartWriter:
         """The offset of the first untrusted byte."""
         self.received = 0
         """Bytes received, including those of earlier downloads; valid after a cancelled `write`."""
-        self.found = PartState.NOTHING
+        self.part_state = PartState.NOTHING
         """Set by `resume`."""
 
     @property
@@ -326,7 +326,7 @@ class PartWriter:
         checksums = read_at(sums, os.fstat(sums).st_size, 0)
         if not checksums:
             # The node was killed after `finish`, say, or while it wrote only untrusted bytes.
-            self.found = PartState.UNKNOWN if size else PartState.NOTHING
+            self.part_state = PartState.UNKNOWN if size else PartState.NOTHING
             return size
         # Clients only get bytes whose checksum is written, so the rest can be cut off. That is no
         # damage, and neither is half a checksum at the end.
@@ -338,7 +338,7 @@ class PartWriter:
                 break
             intact_size += length
             intact_batches += 1
-        self.found = PartState.INTACT if intact_batches == batches else PartState.DAMAGED
+        self.part_state = PartState.INTACT if intact_batches == batches else PartState.DAMAGED
         os.ftruncate(part, intact_size)
         os.ftruncate(sums, intact_batches * _SUM.size)
         return intact_size

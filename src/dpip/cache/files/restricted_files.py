@@ -128,7 +128,7 @@ class PrivateFiles:
         """Keys and SHA-256 hashes of the candidates."""
         self._roots: dict[bytes, str] = {}
         """Multihash of each root block of a candidate to its SHA-256."""
-        self._found: set[str] = set()
+        self._located: set[str] = set()
         """Candidates whose blocks are in `_roots` and `parts`."""
         self.parts = HiddenParts()
         """The blocks of all private files."""
@@ -286,10 +286,10 @@ class PrivateFiles:
             return
         for sha256 in (*self._keys, *self.owner_files):
             # A file has no blocks until maintenance adds it, so a later scan looks for it again.
-            archive = None if sha256 in self._found else self._archives.find(sha256)
+            archive = None if sha256 in self._located else self._archives.find(sha256)
             if archive is None:
                 continue
-            self._found.add(sha256)
+            self._located.add(sha256)
             # An archive has up to three CIDs: the published one, the one that `ipfs add` would give
             # it, and that of its recipe.
             for root in (archive.root, archive.profile, archive.recipe):

@@ -164,10 +164,10 @@ class _BucketReader(BlobReader):
         if last_resort:
             return False
         record, max_size = self._request.record, self._request.max_size
-        found = await asyncio.to_thread(
+        imported = await asyncio.to_thread(
             self._bucket.adopt, self._sha256, record.filename, max_size, record.required_blake2b
         )
-        return found is not None and StoredCopy(found[0], str(found[1]))
+        return imported is not None and StoredCopy(imported[0], str(imported[1]))
 
     async def close(self, used: int | None) -> None:
         if used == 0:

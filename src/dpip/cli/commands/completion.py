@@ -34,9 +34,9 @@ complete -o default -F _dpip dpip
     "zsh": """\
 #compdef dpip
 _dpip() {
-    local -a found
-    found=(${(f)"$(dpip completion --line="${words[1,CURRENT-1]} $PREFIX" 2>/dev/null)"})
-    if (( $#found )); then compadd -a found; else _files; fi
+    local -a matches
+    matches=(${(f)"$(dpip completion --line="${words[1,CURRENT-1]} $PREFIX" 2>/dev/null)"})
+    if (( $#matches )); then compadd -a matches; else _files; fi
 }
 if [[ $funcstack[1] == _dpip ]]; then _dpip "$@"; else compdef _dpip dpip; fi
 """,
@@ -141,7 +141,7 @@ def _from_pip(words: list[str], current: str) -> list[str]:
 
 def _installed() -> list[str]:
     python = target_python(os.environ)
-    found = python.parents[1].glob("lib/python*/site-packages/*.dist-info") if python else ()
-    names = (path.name.partition("-")[0].lower().replace("_", "-") for path in found)
+    folders = python.parents[1].glob("lib/python*/site-packages/*.dist-info") if python else ()
+    names = (path.name.partition("-")[0].lower().replace("_", "-") for path in folders)
     # bash inserts a completion without quoting it.
     return [name for name in names if name.replace("-", "").replace(".", "").isalnum()]

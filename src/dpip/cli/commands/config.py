@@ -147,16 +147,16 @@ def apply(home: Path, name: str, before: bytes) -> None:
     try:
         if (admin := Admin.find(home)) is None:
             return
-        found = admin.post("reload_settings", name=name)
+        reloaded = admin.post("reload_settings", name=name)
     except DpipError as error:
         error.message = f"{name} is saved, but the running node does not use it: {error.message}"
         raise
-    if found["overrides"]:
+    if reloaded["overrides"]:
         sys.stderr.write(
-            f"warning: the running node was started with {found['overrides']}, which overrides"
+            f"warning: the running node was started with {reloaded['overrides']}, which overrides"
             " this; stop it, and start it without that\n"
         )
-    if not (names := ", ".join(found["need_restart"])):
+    if not (names := ", ".join(reloaded["need_restart"])):
         return
     try:
         start_again = control.stop_for_restart(home, admin)
@@ -200,6 +200,6 @@ def _masked(name: str, value: Any) -> Any:
     return MASK if name in settings.SECRETS else _URL_CREDENTIALS.sub(_masked_credentials, value)
 
 
-def _masked_credentials(found: re.Match[str]) -> str:
-    user, colon, _ = found[1].partition(":")
+def _masked_credentials(match: re.Match[str]) -> str:
+    user, colon, _ = match[1].partition(":")
     return f"//{user}:{MASK}@" if colon else f"//{MASK}@"

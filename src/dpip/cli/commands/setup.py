@@ -247,10 +247,10 @@ def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
 
 def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
     """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
-    found = settings.from_file(Home(config.home).config)
+    configured = settings.from_file(Home(config.home).config)
     return {
-        "port": port or found.get("port") or _free_port(config.home),
-        "index_url": found.get("index_url")
+        "port": port or configured.get("port") or _free_port(config.home),
+        "index_url": configured.get("index_url")
         or config.index_url
         or pip_index(config.url, os.environ, undo_setup=True)
         or public_index_url(),
@@ -340,8 +340,8 @@ class SetupRecord:
     def of(cls, home: Path) -> SetupRecord:
         """Read the record of a home."""
         try:
-            found = json.loads(Home(home).setup_record.read_text("utf-8"))
-            return cls(**found, path=Home(home).setup_record)
+            fields = json.loads(Home(home).setup_record.read_text("utf-8"))
+            return cls(**fields, path=Home(home).setup_record)
         except (OSError, TypeError, ValueError):
             return cls(path=Home(home).setup_record)
 
@@ -360,10 +360,10 @@ class SetupRecord:
 
 
 def _change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
-    found = settings.from_file(Home(home).config)
+    configured = settings.from_file(Home(home).config)
     for name, value in own.items():
-        if found.get(name) != value:
-            before = record.settings.get(name, [found.get(name)])[0]
+        if configured.get(name) != value:
+            before = record.settings.get(name, [configured.get(name)])[0]
             record.settings[name] = [before, value]
             change(home, name, str(value))
 
@@ -406,8 +406,8 @@ def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
         for folder in reversed(record.created):
             with contextlib.suppress(OSError):
                 Path(folder).rmdir()
-        found = settings.from_file(Home(home).config)
+        configured = settings.from_file(Home(home).config)
         for name, (before, value) in record.settings.items():
-            if found.get(name) == value:
+            if configured.get(name) == value:
                 change(home, name, None if before is None else str(before))
         record.created, record.settings, record.node, record.port = [], {}, "", 0

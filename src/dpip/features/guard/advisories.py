@@ -61,7 +61,7 @@ class Advisories:
 
     def __init__(self, home: Path, feeds: Sequence[str]) -> None:
         self._paths = [copy_of(home, feed) for feed in feeds]
-        self._found: dict[str, list[Advisory]] | NoOsvData = {}
+        self._advisories: dict[str, list[Advisory]] | NoOsvData = {}
         self.version: tuple[str, ...] = ()
         """Changes when a copy is replaced."""
         self.reload()
@@ -77,26 +77,26 @@ class Advisories:
         if version == self.version:
             return
         try:
-            self._found = _by_project(map(read_copy, self._paths))
+            self._advisories = _by_project(map(read_copy, self._paths))
         except NoOsvData as error:
             # The node must start all the same, for it replaces the copy.
-            self._found = error
+            self._advisories = error
         self.version = version
 
     def malicious(self) -> dict[str, list[Advisory]]:
         """Return the records by project. Raises NoOsvData: a damaged copy lifts no block."""
-        if isinstance(found := self._found, NoOsvData):
-            raise NoOsvData(found.message, hint=found.hint)
-        return found
+        if isinstance(by_project := self._advisories, NoOsvData):
+            raise NoOsvData(by_project.message, hint=by_project.hint)
+        return by_project
 
 
 def _by_project(copies: Iterable[FeedCopy]) -> dict[str, list[Advisory]]:
     """Return the records that are not withdrawn. Of two with the same ID, the later one counts."""
     records = [record for copy in copies for record in copy.malicious]
     records.sort(key=lambda record: (record.id, record.modified))
-    found: dict[str, list[Advisory]] = {}
+    by_project: dict[str, list[Advisory]] = {}
     for record in {record.id: record for record in records}.values():
         if not record.withdrawn:
             for name in record.projects:
-                found.setdefault(name, []).append(record)
-    return found
+                by_project.setdefault(name, []).append(record)
+    return by_project

@@ -35,10 +35,10 @@ class CheckedRun:
     def __init__(self, command: Sequence[str], caches: Sequence[KnownCache], admin: Admin) -> None:
         self._command = command
         self._caches = caches
-        found = list(map(UvCache, caches))
-        for cache in found:
+        uv_caches = list(map(UvCache, caches))
+        for cache in uv_caches:
             cache.remove(cache.forbidden(NodeJudge(admin)))
-        self._before = Installs(command, os.environ, found)
+        self._before = Installs(command, os.environ, uv_caches)
 
     def judge_result(
         self, admin: Admin, home: Path, environments: Collection[Path], warned: Collection[str]

@@ -42,17 +42,17 @@ def examine_rules(settings: Settings) -> DoctorReport:
     if not (is_guarded(settings) or has_rules(settings.home)):
         return DoctorReport({"forbidden": [], "not_guarded": []}, [])
     try:
-        found = list(dict.fromkeys(_breaches(settings)))
+        breaches = list(dict.fromkeys(_breaches(settings)))
     except DpipError as error:
-        found = [Breach(f"nothing was checked against the rules: {error.message}", error.hint)]
+        breaches = [Breach(f"nothing was checked against the rules: {error.message}", error.hint)]
     lines = []
-    for message, hint, fails in found:
+    for message, hint, fails in breaches:
         lines += [f"{'problem' if fails else 'warning'}: {message}", f"    hint: {hint}"]
     facts = {
-        "forbidden": [breach._asdict() for breach in found],
+        "forbidden": [breach._asdict() for breach in breaches],
         "not_guarded": [cell._asdict() for cell in gaps()],
     }
-    return DoctorReport(facts, [*lines, *gap_lines()], failed=any(each.fails for each in found))
+    return DoctorReport(facts, [*lines, *gap_lines()], failed=any(each.fails for each in breaches))
 
 
 def _breaches(settings: Settings) -> Iterator[Breach]:

@@ -60,16 +60,16 @@ def uv_tools(environ: Mapping[str, str]) -> Path:
 
 def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
     """Record and return the folders that exist. Errors are ignored: the install matters more."""
-    records, found = Home(home).environments, set()
+    records, environments = Home(home).environments, set()
     # Most are guesses that do not exist, which `resolve` takes longer to find out.
     for folder in filter(os.path.exists, folders):
         with contextlib.suppress(OSError, RuntimeError):
-            found.add(path := folder.resolve(strict=True))
+            environments.add(path := folder.resolve(strict=True))
             record = records / blake2b(bytes(path), digest_size=12).hexdigest()
             if not record.exists():
                 records.mkdir(parents=True, exist_ok=True)
                 record.write_bytes(bytes(path))
-    return found
+    return environments
 
 
 def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
@@ -84,7 +84,7 @@ def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
 
 def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:
     """Yield name, version and metadata folder of the packages in an environment."""
-    found = {info.stem: info for site in _SITES for info in folder.glob(f"{site}*.*-info")}
-    for stem, info in found.items():
+    infos = {info.stem: info for site in _SITES for info in folder.glob(f"{site}*.*-info")}
+    for stem, info in infos.items():
         project, version, *_ = (*stem.split("-"), "")
         yield normalize(project), version, info

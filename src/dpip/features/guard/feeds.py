@@ -94,8 +94,8 @@ def _download(transport: Transport, url: str, known: str) -> tuple[str, bytes]:
             raise ValueError(f"HTTP {response.status}")
         content = response.read(MAX_FEED)
         for given, asked in (("etag", "If-None-Match"), ("last-modified", "If-Modified-Since")):
-            if found := response.headers.get(given):
-                return f"{asked}: {found}", content
+            if validator := response.headers.get(given):
+                return f"{asked}: {validator}", content
         return blake2b(content).hexdigest(), content
 
 

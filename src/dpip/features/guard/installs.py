@@ -45,7 +45,7 @@ class Installs:
     def __init__(
         self, command: Sequence[str], environ: Mapping[str, str], caches: Sequence[UvCache]
     ) -> None:
-        self._found: dict[tuple[str, int, int], tuple[str, str, Path, Path | None]] = {}
+        self._installed: dict[tuple[str, int, int], tuple[str, str, Path, Path | None]] = {}
         """By real path, inode and time of change: project, version, path, and its environment."""
         places = _places(command, environ)
         for place in places:
@@ -67,11 +67,11 @@ class Installs:
             with contextlib.suppress(OSError):
                 status = path.stat()
                 key = (os.path.realpath(path), status.st_ino, status.st_ctime_ns)
-                self._found.setdefault(key, (project, version, path, environment))
+                self._installed.setdefault(key, (project, version, path, environment))
 
     def since(self, earlier: Installs) -> list[Copy]:
         """Return the copies that were not there earlier."""
-        new = (each for key, each in self._found.items() if key not in earlier._found)
+        new = (each for key, each in self._installed.items() if key not in earlier._installed)
         return [
             installed_copy(project, version, path, place) if place else archive_copy(path)
             for project, version, path, place in new
@@ -205,8 +205,8 @@ def _usual_places(environ: Mapping[str, str]) -> Iterator[Path]:
 
 def _folders(paths: Iterable[Path]) -> list[Path]:
     # Unlike the method of `Path`, this takes any word, also one that is too long for a path.
-    found = filter(os.path.isdir, dict.fromkeys(paths))
-    return [Path(each) for each in dict.fromkeys(map(os.path.realpath, found))]
+    folders = filter(os.path.isdir, dict.fromkeys(paths))
+    return [Path(each) for each in dict.fromkeys(map(os.path.realpath, folders))]
 
 
 def _children(folder: Path, pattern: str) -> list[Path]:

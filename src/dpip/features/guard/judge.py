@@ -52,8 +52,8 @@ class RulesJudge:
         """Return which of these projects, and what else, the rules may forbid."""
         with_file, unknown = self._blocked_files()
         with_file |= {each.project for each in self._guard.policy.quarantines.in_force}
-        found = [n for n in names if n in with_file or self._guard.rules(n).names_project]
-        return Suspects(found, unknown, self._core.index.routes().patterns())
+        projects = [n for n in names if n in with_file or self._guard.rules(n).names_project]
+        return Suspects(projects, unknown, self._core.index.routes().patterns())
 
     def forbidden(self, copies: Sequence[Copy]) -> list[Judgement]:
         """Return the copies that are blocked or foreign."""
@@ -63,7 +63,7 @@ class RulesJudge:
         if urls := {copy.project: copy.url for copy in telling}:
             self._wait_for(self._look_up(urls, Freshness.CONFIRMED))
             with_file, _ = self._blocked_files()
-        blocked = [found for copy in copies if (found := self._block(copy, with_file))]
+        blocked = [judgement for copy in copies if (judgement := self._block(copy, with_file))]
         return blocked + self._foreign([copy for copy in copies if not copy.is_own_build])
 
     def examine(
@@ -81,16 +81,16 @@ class RulesJudge:
             # A copy that no page will ever list must not cost a request in each command.
             freshness = Freshness.CONFIRMED if are_new else Freshness.RECENT
             self._wait_for(self._look_up(urls, freshness))
-        found = self.forbidden(copies)
+        judgements = self.forbidden(copies)
         _, unknown_hashes = self._blocked_files()
         for copy in copies:
-            if copy.is_own_build or any(each.copy is copy for each in found):
+            if copy.is_own_build or any(each.copy is copy for each in judgements):
                 continue
             if has_cooldown and (young := self._cooldown(copy)):
-                found.append(young)
+                judgements.append(young)
             if unknown_hashes and not self._has_known_hash(copy):
-                found.append(Judgement(copy, Fault.UNCHECKED, "the blocked hashes"))
-        return found
+                judgements.append(Judgement(copy, Fault.UNCHECKED, "the blocked hashes"))
+        return judgements
 
     def _wait_for(self, work: Coroutine[None, None, _T]) -> _T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
@@ -225,15 +225,15 @@ class RulesJudge:
 
     async def _pages(self, names: Iterable[str], freshness: Freshness) -> dict[str, Page]:
         """Return the pages that the sources of projects have, without any filter."""
-        found = {}
+        pages = {}
 
         async def get(name: str) -> None:
             with contextlib.suppress(DpipError):
                 cache = self._core.pages.of_source(self._guard.source_of(name))
-                found[name] = await cache.get(PageRequest(name, freshness))
+                pages[name] = await cache.get(PageRequest(name, freshness))
 
         await asyncio.gather(*map(get, names))
-        return found
+        return pages
 
 
 def _release(copy: Copy) -> str:

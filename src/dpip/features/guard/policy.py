@@ -320,14 +320,14 @@ class Guard:
         )
         # A release has one alarm: the last. That should be about the file that the node has.
         gone.sort(key=lambda each: each.key in kept)
-        found = [
+        notices = [
             alarms.vanished(name, each.filename, is_kept=each.key in kept)
             for each in gone
             if self._is_from_index(name)
         ]
         if self.of_unknown_age(name):
-            found.append(alarms.age_unknown(name))
-        return found
+            notices.append(alarms.age_unknown(name))
+        return notices
 
     async def check(self, key: str, filename: str, *, by_url: bool = False) -> Notice | None:
         """Raise PackageBlocked if a file must not be served; else return its warning, if any.
@@ -382,8 +382,8 @@ class Guard:
         for (project, listed), (reason, detail) in names.items():
             quarantine = (quarantine_of or self.quarantines.of_file)(project, listed, sha256)
             rules = replace(self.rules(project), quarantine=quarantine)
-            if rules and (found := rules.block(version_of(project, listed), listed, sha256)):
-                return found
+            if rules and (notice := rules.block(version_of(project, listed), listed, sha256)):
+                return notice
             if has_vanished(reason, detail) and self._is_from_index(project):
                 warning = alarms.vanished(project, listed)
         return warning
@@ -405,11 +405,11 @@ class Guard:
         state = (self.policy.version, self.catalog.revision(name), time.time() // 60)
         known = self._young.get(name)
         if known is None or known[0] != state:
-            found = await asyncio.to_thread(self.decisions, name)
+            notices = await asyncio.to_thread(self.decisions, name)
             unknown = await asyncio.to_thread(self.of_unknown_age, name)
             if len(self._young) >= MAX_REMEMBERED:
                 self._young.clear()
-            young = {each.filename: each for each in found if each.kind is NoticeKind.COOLDOWN}
+            young = {each.filename: each for each in notices if each.kind is NoticeKind.COOLDOWN}
             young |= {each: alarms.age_unknown(name, each) for each in unknown}
             known = self._young[name] = state, young
         notice = known[1].get(filename)

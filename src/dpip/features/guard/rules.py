@@ -110,19 +110,19 @@ class Subject(msgspec.Struct, frozen=True):
         """Read `NAME`, `NAME==VERSION`, a name with a range, or a SHA-256. Raises UsageError."""
         text = text.strip().lower()
         # Also with the prefix that it has in a lock file ("sha256:") or in a link ("sha256=").
-        if found := _SHA256.fullmatch(text):
-            return cls(sha256=found[1])
+        if match := _SHA256.fullmatch(text):
+            return cls(sha256=match[1])
         name, equals, version = map(str.strip, text.partition("=="))
         # "lamp" or "lamp==2.0". A wildcard, as in "lamp==2.*", makes it a range.
         if is_valid_name(name) and (not equals or _VERSION.fullmatch(version)):
             return cls(normalize(name), version)
         # "===" compares versions as text, so it would miss other spellings of the same release.
-        if (found := _RANGE.fullmatch(text)) and is_valid_name(found[1]) and "===" not in text:
+        if (match := _RANGE.fullmatch(text)) and is_valid_name(match[1]) and "===" not in text:
             with contextlib.suppress(InvalidSpecifier):
-                specifiers = str(SpecifierSet(found[2]))
+                specifiers = str(SpecifierSet(match[2]))
                 # `a==1,` would be a second spelling of one version.
                 if re.search("[<>~*,]|!=", specifiers):
-                    return cls(normalize(found[1]), specifiers)
+                    return cls(normalize(match[1]), specifiers)
         raise UsageError(f"{text[:200]!r} is not NAME, NAME==VERSION, a range or a SHA-256")
 
     @property
@@ -147,9 +147,9 @@ class Subject(msgspec.Struct, frozen=True):
         if self.is_range:
             # `dpip rules explain "lamp<2"` passes the range itself in place of a version.
             return version == self.version or _is_in(version, self.version)
-        found = _canonical(version)
-        without_local = found.partition("+")[0]
-        return _canonical(self.version) in {found, without_local}
+        canonical = _canonical(version)
+        without_local = canonical.partition("+")[0]
+        return _canonical(self.version) in {canonical, without_local}
 
 
 class Action(enum.StrEnum):
@@ -186,13 +186,13 @@ class ListedFile(msgspec.Struct, frozen=True, gc=False):
     def uploaded(self) -> float | None:
         """The upload time in seconds since the epoch; None if it is missing or invalid."""
         try:
-            found = datetime.fromisoformat(self.upload_time or "")
+            moment = datetime.fromisoformat(self.upload_time or "")
         except ValueError:
             return None
-        if not found.tzinfo:
+        if not moment.tzinfo:
             # Upload times are in UTC (PEP 700). Python would assume this machine's time zone.
-            found = found.replace(tzinfo=UTC)
-        return found.timestamp()
+            moment = moment.replace(tzinfo=UTC)
+        return moment.timestamp()
 
 
 def listed_files(project: Project | None) -> list[ListedFile]:
@@ -323,8 +323,8 @@ def version_of(project: str, filename: str) -> str:
     # The name may be spelled with any separators: "zope.interface", "zope_interface".
     name = "[-_.]+".join(map(re.escape, project.split("-")))
     pattern = rf"{name}-(.+?)(?:\.tar(?:\.\w+)?|\.zip|\.t[gbxl]z|-py\d.*\.egg)"
-    found = re.fullmatch(pattern, filename, re.IGNORECASE)
-    return found[1] if found else version_in(filename) or ""
+    match = re.fullmatch(pattern, filename, re.IGNORECASE)
+    return match[1] if match else version_in(filename) or ""
 
 
 def issuer_name(ruling: Ruling) -> str:

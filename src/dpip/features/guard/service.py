@@ -225,12 +225,14 @@ class GuardService(Service, Explainer):
         core, began = self._core, time.monotonic() - (time.time() - float(since))
         await core.pages.writes.wait_for_urgent(began, core.settings.timeouts.deletion_check)
         await self._sweeper.sweep_for_quarantines()
-        found = [notice for at, to, notice in self.guard.warnings if at >= began and to == client]
+        warnings = [
+            notice for at, to, notice in self.guard.warnings if at >= began and to == client
+        ]
         alarms: list[Notice] = []
         # A full disk must not keep the warnings from the user.
         with contextlib.suppress(DpipError):
             alarms = await asyncio.to_thread(self.watch.untold_alarms)
-        return {"warnings": found, "alarms": alarms}
+        return {"warnings": warnings, "alarms": alarms}
 
     # What `NodeJudge` asks. Each copy is given as the fields of `Copy`.
 
@@ -251,9 +253,9 @@ class GuardService(Service, Explainer):
         """Return why releases are withheld, for the first of these projects that has any."""
         for name in names:
             for guard in self.guards.all(name):
-                found = {n.version: n for n in guard.decisions(name) if n.kind in WITHHELD}
-                if found:
-                    newest, *others = reversed(found.values())
+                withheld = {n.version: n for n in guard.decisions(name) if n.kind in WITHHELD}
+                if withheld:
+                    newest, *others = reversed(withheld.values())
                     message = "; ".join(notice.message for notice in (*others[:2], newest))
                     return Refusal(newest.project, newest.kind, message, newest.hint)
         return None

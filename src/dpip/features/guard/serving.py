@@ -252,14 +252,14 @@ class BlockedContent:
 
     def _below(self, root: CID) -> set[bytes]:
         """Return the multihashes of all blocks that a root links to, directly or not."""
-        found, nodes = set(), [root]
+        multihashes, nodes = set(), [root]
         while nodes:
             if (cid := nodes.pop()).codec != RAW:
                 with contextlib.suppress(NotFound):
                     links = children(cid, get(self._archives.store, cid))
-                    nodes += [link for link in links if link.multihash not in found]
-                    found |= {link.multihash for link in links}
-        return found
+                    nodes += [link for link in links if link.multihash not in multihashes]
+                    multihashes |= {link.multihash for link in links}
+        return multihashes
 
 
 class GuardedBlockstore:

@@ -75,11 +75,11 @@ class RuleSummary(msgspec.Struct, frozen=True):
 
     def routes_by_source(self, *, with_urls: bool) -> dict[str, list[str]]:
         """Return the patterns by their source, in words. The path of an index may be a secret."""
-        found: dict[str, list[str]] = {}
+        by_source: dict[str, list[str]] = {}
         for pattern, source in self.routes.items():
             of_index = f"from {source if with_urls else 'another index'}"
-            found.setdefault(_SOURCES.get(source, of_index), []).append(pattern)
-        return found
+            by_source.setdefault(_SOURCES.get(source, of_index), []).append(pattern)
+        return by_source
 
     @property
     def malware(self) -> str:

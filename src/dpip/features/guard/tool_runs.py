@@ -77,12 +77,12 @@ def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
 
 def _print_warnings(admin: Admin, since: float) -> set[str]:
     """Print the node's warnings about the files that it has served; return their projects."""
-    found = admin.get("warnings", since=since)
-    sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(found["warnings"]))
+    answer = admin.get("warnings", since=since)
+    sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(answer["warnings"]))
     # A node of an older release sends none.
-    for alarm in found.get("alarms", ()):
+    for alarm in answer.get("alarms", ()):
         sys.stderr.write(f"dpip: alarm: {alarm['message']}; {alarm['hint']}\n")
-    return {each["project"] for each in found["warnings"]}
+    return {each["project"] for each in answer["warnings"]}
 
 
 def _described(warnings: Sequence[Mapping[str, str]]) -> Iterator[str]:

@@ -247,5 +247,5 @@ class UvCache:
 def urls_in(caches: Sequence[UvCache], copies: Sequence[Copy]) -> dict[str, str]:
     """Return for the projects of some copies a URL from which uv has downloaded a file of it."""
     names = {copy.project for copy in copies}
-    found = (each for cache in caches if names for each in cache.downloads(names.__contains__))
-    return {download.project: download.url for download in found}
+    downloads = (each for cache in caches if names for each in cache.downloads(names.__contains__))
+    return {download.project: download.url for download in downloads}

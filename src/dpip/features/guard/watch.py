@@ -98,8 +98,8 @@ class Watch:
             due |= self.history.requested_among(each.project for each in changes)
             self._quarantines = quarantines
         for name in due:
-            found = [*self._malware_served(name), *self._guard.alarms(name)]
-            for alarm in self.history.set_alarms(name, found, time.time()):
+            alarms = [*self._malware_served(name), *self._guard.alarms(name)]
+            for alarm in self.history.set_alarms(name, alarms, time.time()):
                 log.warning("alarm: %s", alarm.message)
         if len(self._reviewed) > MAX_REVIEWED:
             self._reviewed.clear()
@@ -120,10 +120,12 @@ class Watch:
         """Return the alarms about malware that were raised since the last call."""
         catalog, now = self._guard.catalog, time.time()
         since = max(float(catalog.get_mark(TOLD_MARK) or 0), now - ALARM_AGE)
-        found = [one for one in self.history.alarms(since) if one.kind is NoticeKind.MALWARE_SERVED]
-        if found:
+        alarms = [
+            one for one in self.history.alarms(since) if one.kind is NoticeKind.MALWARE_SERVED
+        ]
+        if alarms:
             catalog.set_mark(TOLD_MARK, repr(now)).result()
-        return found
+        return alarms
 
     def alarms(self) -> list[Notice]:
         """Return the current alarms, newest first."""
@@ -135,26 +137,26 @@ class Watch:
         Raises UsageError, and dismisses none, if a subject has no alarm.
         """
         current = self.alarms()
-        found = [] if subjects else current
+        dismissed = [] if subjects else current
         for subject in subjects:
             about = [a for a in current if a.project == subject.name and subject.covers(a.version)]
             if not about:
                 raise UsageError(f"there is no alarm about {subject}", hint="see `dpip status`")
-            found += [alarm for alarm in about if alarm not in found]
-        self.history.dismiss(found)
-        for alarm in found:
+            dismissed += [alarm for alarm in about if alarm not in dismissed]
+        self.history.dismiss(dismissed)
+        for alarm in dismissed:
             log.warning("alarm dismissed: %s", alarm.message)
-        return found
+        return dismissed
 
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""
-        found = [copy for guard in self._guards.all() for copy in self._copies(guard, subject)]
-        return list(dict.fromkeys(found))
+        copies = [copy for guard in self._guards.all() for copy in self._copies(guard, subject)]
+        return list(dict.fromkeys(copies))
 
     def _copies(self, guard: Guard, subject: Subject) -> list[Holding]:
         name, files = _files(guard, subject)
         versions = {key: version_of(name, filename) for key, _, filename in files}
-        found = [
+        copies = [
             (versions[key], "stored", filename, archive.stored_at)
             for key, sha256, filename in files
             if (archive := guard.catalog.archive(sha256))
@@ -163,17 +165,17 @@ class Watch:
         wanted = (
             [Subject(name, each) for each in versions.values()] if subject.sha256 else [subject]
         )
-        found += [
+        copies += [
             (version, "installed", folder, since)
             for folder, version, since in installations(self._settings.home, name)
             if any(each.covers(version) for each in wanted)
         ]
         downloads = self.history.downloads(versions)
-        found += [(versions[key], "downloaded", client, since) for key, client, since in downloads]
+        copies += [(versions[key], "downloaded", client, since) for key, client, since in downloads]
         here = (self._settings.name, socket.gethostname())
         return [
             Holding(*here, str(Subject(name, version)), kind, where, since)
-            for version, kind, where, since in found
+            for version, kind, where, since in copies
         ]
 
     def explain(self, subject: Subject) -> dict[str, Any]:
@@ -224,8 +226,10 @@ class Watch:
 
     def _with_malware(self) -> set[str]:
         """Return the requested projects that are, or were, known to have malware."""
-        found = {each.project for each in self.alarms() if each.kind is NoticeKind.MALWARE_SERVED}
-        return found | self.history.requested_among(self._guard.policy.with_malware())
+        projects = {
+            each.project for each in self.alarms() if each.kind is NoticeKind.MALWARE_SERVED
+        }
+        return projects | self.history.requested_among(self._guard.policy.with_malware())
 
     def _malware_served(self, name: str) -> Iterator[Notice]:
         """Yield an alarm for each malicious release that a client or an environment has."""

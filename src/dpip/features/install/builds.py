@@ -68,7 +68,7 @@ class PipBuilds:
 
     def describe(self, wanted: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
         """Return the metadata by name, building no more than `pip download` would."""
-        report, found = self._folder / "report.json", {}
+        report, described = self._folder / "report.json", {}
         self._run(wanted, "--dry-run", "--report", str(report))
         for fields in (each["metadata"] for each in json.loads(report.read_bytes())["install"]):
             written = CoreMetadata(
@@ -77,8 +77,8 @@ class PipBuilds:
                 tuple(fields.get("provides_extra", ())),
             )  # fmt: skip
             record = dependencies_in(written, written.name)
-            found[record.name] = PackageMetadata(written=written, record=record, path=report)
-        return found
+            described[record.name] = PackageMetadata(written=written, record=record, path=report)
+        return described
 
     def _run(self, wanted: Sequence[GivenOption], *more: str) -> None:
         given = [*(each for each in self._options.given if each.name in FOR_BUILDS), *wanted]

@@ -67,14 +67,14 @@ class InstalledFiles:
         entry_points = self._record.with_name("entry_points.txt")
         text = entry_points.read_text("utf-8", "replace") if entry_points.is_file() else ""
         scripts = set(re.findall(r"(?m)^(\S+\.py) *=", text))
-        found = {}
+        sources = {}
         for name in (row[0] for row in self._rows if row[0].endswith(".py")):
             is_generated = name.startswith("../../") and name.rpartition("/")[2] in scripts
             # pip keeps any row of a wheel's RECORD, also one that leads out of the environment.
             if not is_generated and (path := self.path(name)).startswith(self._root):
                 with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-                    found[name] = os.stat(path)
-        return found
+                    sources[name] = os.stat(path)
+        return sources
 
     def add(self, name: str) -> None:
         """Add a file that has no hash."""
@@ -197,8 +197,8 @@ def _with_path(code: bytes, placeholder: str, path: str) -> bytes:
     `marshal` writes the name once: a type, a length, and the text. All else refers to it by number,
     so its length may change. The high bit of the type says that it has a number.
     """
-    before, found, after = code.partition(placeholder.encode())
-    if not found:
+    before, separator, after = code.partition(placeholder.encode())
+    if not separator:
         # Then the name is wrong in the file only: Python corrects it when it imports the module.
         return code
     text = path.encode("utf-8", "surrogatepass")

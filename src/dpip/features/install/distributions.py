@@ -45,7 +45,7 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
 
     Raises LeftToPip for those that pips would read in different ways, BadMetadata and OSError.
     """
-    found: dict[str, PackageMetadata] = {}
+    distributions: dict[str, PackageMetadata] = {}
     for folder in map(Path, folders):
         if folder.suffix == ".egg" or folder.is_file():
             raise LeftToPip(f"packages are imported from {folder.name}")
@@ -53,15 +53,15 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
         for path in (each for each in entries if each.suffix.lower() == ".dist-info"):
             package = PackageMetadata.parse((path / "METADATA").read_bytes(), path)
             name = package.record.name
-            first = found.setdefault(name, package)
+            first = distributions.setdefault(name, package)
             is_twice = first.path != path and first.path.parent == folder
             if is_twice or package.record.repaired or not normalize(path.stem).startswith(name):
                 raise LeftToPip(f"the installed {path.name} is not in order")
         for path in (each for each in entries if each.suffix.lower() in {".egg-info", ".egg-link"}):
             # An editable install by setuptools leaves one in the project, which pip passes over.
             if (
-                normalize(path.stem.partition("-")[0]) not in found
+                normalize(path.stem.partition("-")[0]) not in distributions
                 or folder.name == "site-packages"
             ):
                 raise LeftToPip(f"{path.name} was installed in an old way")
-    return found
+    return distributions

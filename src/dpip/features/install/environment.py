@@ -123,8 +123,8 @@ class PythonProbe:
 
 def python_version(options: PipOptions) -> tuple[int, ...]:
     """Return the three numbers of `--python-version`, which may be 312 or 3.12; else none."""
-    found = re.fullmatch(r"(3)\.?(\d\d?)(?:\.(\d\d?))?", options.get("python-version"))
-    return tuple(map(int, found.groups("0"))) if found else ()
+    match = re.fullmatch(r"(3)\.?(\d\d?)(?:\.(\d\d?))?", options.get("python-version"))
+    return tuple(map(int, match.groups("0"))) if match else ()
 
 
 def read_settings(command: str, pip: PipFacts, environ: Mapping[str, str]) -> list[dict[str, str]]:
@@ -138,9 +138,9 @@ def read_settings(command: str, pip: PipFacts, environ: Mapping[str, str]) -> li
     sections: dict[str, dict[str, str]] = {"global": {}, command: {}}
     for path in paths:
         try:
-            found = in_file(Path(path))
+            of_file = in_file(Path(path))
         except ValueError:
             raise LeftToPip(f"dpip cannot read {path}") from None
         for name, values in sections.items():
-            values.update(found.get(name, {}))
+            values.update(of_file.get(name, {}))
     return [*sections.values(), in_variables(environ)]

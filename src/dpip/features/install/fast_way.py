@@ -253,14 +253,14 @@ class _Job:
         self._built |= built
         by_place = {each.direct_url().rstrip("/"): name for name, each in built.items()}
         only = next(iter(built)) if len(built) == 1 else ""
-        found = []
+        requirements = []
         for wanted, _ in direct:
             name = only or wanted.requirement.name or by_place.get(_place(wanted), "")
             if name not in built:
                 raise LeftToPip("dpip cannot tell which package was built from which path")
             named = Requirement(name, extras=wanted.requirement.extras)
-            found.append(replace(wanted, requirement=named))
-        return found
+            requirements.append(replace(wanted, requirement=named))
+        return requirements
 
     def _makes_editable_wheel(self, url: str) -> bool:
         """Otherwise pip clones into the environment, or runs `setup.py develop`."""

@@ -123,16 +123,16 @@ class PipFetcher:
             get = self._resolver.downloads.get
             wheels = [file for file in locked if file.kind == "wheel"]
             in_parallel([partial(get, x.url, x.filename, x.sha256) for x in wheels], MAX_TRANSFERS)
-            while isinstance(found := search.run(), FactRequest):
-                if found.metadata and found.metadata[0].kind == "sdist":
-                    search.built.update(build(found.metadata))
+            while isinstance(result := search.run(), FactRequest):
+                if result.metadata and result.metadata[0].kind == "sdist":
+                    search.built.update(build(result.metadata))
                 else:
-                    self._resolver.facts.fetch(found)
-        for file in (choice.file for choice in found if choice.file):
+                    self._resolver.facts.fetch(result)
+        for file in (choice.file for choice in result if choice.file):
             if unquote(urlsplit(file.url).path).rpartition("/")[2] != file.filename:
                 # pip goes by the URL.
                 raise LeftToPip(f"the URL of {file.filename} has another name")
-        return found
+        return result
 
     def download(
         self, choices: Sequence[PipChoice], folder: Path, *, have: Path | None = None
@@ -142,21 +142,21 @@ class PipFetcher:
         Those that are in the folder `have` already stay there.
         """
         files = in_parallel([partial(self._with_hash, each) for each in choices], MAX_TRANSFERS)
-        found, pins = {}, []
+        downloaded, pins = {}, []
         for choice, file in zip(choices, files, strict=True):
             name, sha256 = choice.record.name, file.sha256 or ""
-            found[name] = DownloadedFile(folder / file.filename, sha256)
+            downloaded[name] = DownloadedFile(folder / file.filename, sha256)
             if have is None or not (have / file.filename).exists():
                 pins.append(Pin(name, choice.record.version, file, (file,), choice.record, file))
             elif hash_of(have / file.filename) == sha256:
-                found[name] = DownloadedFile(have / file.filename, sha256)
+                downloaded[name] = DownloadedFile(have / file.filename, sha256)
             else:
                 raise LeftToPip(f"the folder has another {file.filename}")
         # The largest first, so that it does not come last and alone.
         pins.sort(key=lambda pin: pin.file.size or 0, reverse=True)
         with progress(self._options, "downloading", is_bytes=True) as line:
             self._resolver.download(pins, folder, line.show)
-        return found
+        return downloaded
 
     def _with_hash(self, choice: PipChoice) -> CandidateFile:
         """Return a file with its SHA-256, which takes a download if its page has none."""

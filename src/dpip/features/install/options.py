@@ -184,7 +184,7 @@ def parse_words(words: Iterable[str], place: Place) -> Iterator[GivenOption]:
 
 def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) -> PipOptions:
     """Put pip's settings before its arguments. Of the `sections`, the last has priority."""
-    found: list[GivenOption] = []
+    from_settings: list[GivenOption] = []
     for key, value in (item for section in sections for item in section.items()):
         # Not a mistake: pip takes `no-compile = yes` to mean `compile = yes`.
         name = _ALIASES.get(key) or _NEGATIONS.get(key, key)
@@ -193,13 +193,13 @@ def with_settings(options: PipOptions, sections: Iterable[Mapping[str, str]]) ->
         if not value or key in {*_NO_OPTIONS, _REFRESH} or is_for_other:
             continue
         if name != "only-binary":  # the only one that adds to an earlier section
-            found = [each for each in found if each.name != name]
+            from_settings = [each for each in from_settings if each.name != name]
         if name in _LISTS:
-            found += (GivenOption(name, each, "setting") for each in value.split())
+            from_settings += (GivenOption(name, each, "setting") for each in value.split())
         elif _TAKES_VALUE.get(name, True):
-            found.append(GivenOption(name, value, "setting"))
+            from_settings.append(GivenOption(name, value, "setting"))
         elif value.lower() in _SWITCHES:
-            found.append(GivenOption(name, _SWITCHES[value.lower()], "setting"))
+            from_settings.append(GivenOption(name, _SWITCHES[value.lower()], "setting"))
         else:
-            found.append(GivenOption(f"{name} = {value}", value, "setting"))
-    return options._replace(given=[*found, *options.given])
+            from_settings.append(GivenOption(f"{name} = {value}", value, "setting"))
+    return options._replace(given=[*from_settings, *options.given])

@@ -60,8 +60,8 @@ def layout() -> "list[str] | None":
     folders = [paths["purelib"], paths["scripts"]]
     if not all(os.access(each, os.W_OK) for each in (sys.prefix, *folders)):
         return None
-    found = [os.path.relpath(each, sys.prefix).replace(os.sep, "/") for each in folders]
-    return None if any(each.startswith(".") for each in found) else found
+    relative = [os.path.relpath(each, sys.prefix).replace(os.sep, "/") for each in folders]
+    return None if any(each.startswith(".") for each in relative) else relative
 
 
 def compiler() -> "dict[str, str] | None":

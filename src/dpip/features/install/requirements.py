@@ -99,7 +99,7 @@ class WantedPackages:
         if depth > MAX_DEPTH:
             raise LeftToPip("requirements files include each other too deeply")
         for number, written in logical_lines(self._read(path)):
-            line = _VARIABLE.sub(lambda found: self._environ.get(found[1]) or found[0], written)
+            line = _VARIABLE.sub(lambda match: self._environ.get(match[1]) or match[0], written)
             # The options begin at the first word with a dash.
             text, rest = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
             options = list(parse_words(split_words(rest), "file"))

@@ -28,18 +28,18 @@ def spellings(
     pip uses the first requirement that it meets, in its messages and for the folder of C headers.
     `lines` are the user's requirements, which it meets before all others.
     """
-    found: dict[str, list[str]] = {}
+    spellings: dict[str, list[str]] = {}
     for line in lines:
         name = _NAME.findall(line)[0]
-        found.setdefault(normalize(name), [name])
-    of_user = set(found)
+        spellings.setdefault(normalize(name), [name])
+    of_user = set(spellings)
     for choice in choices:
         for line in packages[choice.record.name].written.requires_dist:
             if (
                 required := parse_dependency(line)
             ) in choice.requires and required.name not in of_user:
-                found.setdefault(required.name, []).append(_NAME.findall(line)[0])
-    return found
+                spellings.setdefault(required.name, []).append(_NAME.findall(line)[0])
+    return spellings
 
 
 def check_extras(

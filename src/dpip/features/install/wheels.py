@@ -91,9 +91,9 @@ def script_template(python: str, pip: PipFacts) -> str:
     """
     of_distlib = Path(pip.folder, "_vendor/distlib/scripts.py").read_text("utf-8")
     of_pip = Path(pip.folder, "_internal/operations/install/wheel.py").read_text("utf-8")
-    found = _TEMPLATE.search(of_pip if "script_template" in of_pip else of_distlib)
+    match = _TEMPLATE.search(of_pip if "script_template" in of_pip else of_distlib)
     with Path(python).open("rb") as program:
         is_wrapper = program.read(2) == b"#!"
-    if found is None or is_wrapper:
+    if match is None or is_wrapper:
         raise LeftToPip("dpip does not know which scripts this pip writes")
-    return textwrap.dedent(ast.literal_eval(found[1] or found[2]))
+    return textwrap.dedent(ast.literal_eval(match[1] or match[2]))

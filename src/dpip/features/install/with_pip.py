@@ -61,11 +61,11 @@ def _compiles_here(options: PipOptions) -> bool:
 
 def _records(python: PythonFacts) -> dict[Path, tuple[Path, int, int]]:
     """Return the lists of installed files, each with its root and what changes if it is new."""
-    found = {}
+    records = {}
     # One folder may have several names, as `lib` and `lib64`.
     for site in {Path(each).resolve(): each for each in reversed(python.sites)}.values():
         for path in (*Path(site).glob(RECORD), *Path(site).glob(LEGACY_RECORD)):
             with contextlib.suppress(OSError):
                 status = path.stat()
-                found[path] = Path(python.sites[site]), status.st_ino, status.st_mtime_ns
-    return found
+                records[path] = Path(python.sites[site]), status.st_ino, status.st_mtime_ns
+    return records

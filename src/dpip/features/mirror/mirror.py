@@ -121,8 +121,8 @@ def _edited(path: Path, table: dict[str, Any]) -> bytes:
 
 def scope_of(configured: ConfiguredMirror, catalog: Catalog) -> MirrorScope:
     """Return the scope of the mirror, with the last resolved dependencies."""
-    found = catalog.get_mark(CLOSURE) if configured.selection.with_dependencies else None
-    closure = decode_closure(found) if found else {}
+    mark = catalog.get_mark(CLOSURE) if configured.selection.with_dependencies else None
+    closure = decode_closure(mark) if mark else {}
     table = {key: value for key, value in configured.table.items() if key != "publish"}
     rules = fingerprint(table, list(configured.inputs.texts.values()), closure)
     return MirrorScope(configured.selection, closure, rules)
@@ -159,10 +159,10 @@ class LiveScope:
 def _changed(path: Path) -> tuple[int, int]:
     """Return a value that changes with a file; zeros if it does not exist."""
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return 0, 0
-    return found.st_mtime_ns, found.st_size
+    return status.st_mtime_ns, status.st_size
 
 
 @contextlib.contextmanager

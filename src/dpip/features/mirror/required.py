@@ -38,26 +38,26 @@ class MirrorInputs:
 
 def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
     """Read files for all environments, with all extras and groups. Raises UsageError."""
-    found, files = MirrorInputs(), ProjectFiles()
+    mirror_inputs, files = MirrorInputs(), ProjectFiles()
     for path in paths:
         if is_lock(path.name):
-            _add_lock(path, files, found)
+            _add_lock(path, files, mirror_inputs)
             continue
         for inputs, _ in read_everything(path, files, None):
             if inputs.problems:
                 raise UsageError(f"mirror: {inputs.problems[0]}")
-            _add_requirements(inputs, found)
-    found.texts = files.texts
-    found.required = list(dict.fromkeys(found.required))
-    found.warnings = list(dict.fromkeys(found.warnings))
-    return found
+            _add_requirements(inputs, mirror_inputs)
+    mirror_inputs.texts = files.texts
+    mirror_inputs.required = list(dict.fromkeys(mirror_inputs.required))
+    mirror_inputs.warnings = list(dict.fromkeys(mirror_inputs.warnings))
+    return mirror_inputs
 
 
-def _add_lock(path: Path, files: ProjectFiles, found: MirrorInputs) -> None:
+def _add_lock(path: Path, files: ProjectFiles, mirror_inputs: MirrorInputs) -> None:
     lock = read_lock(path.name, files.text(path), None)
     for package in (*lock.packages, *lock.others):
         if package.url:
-            found.warnings.append(f"{path}: {package.name} is not from an index")
+            mirror_inputs.warnings.append(f"{path}: {package.name} is not from an index")
         else:
             try:
                 specifier = SpecifierSet(f"=={package.version}" if package.version else "")
@@ -66,21 +66,23 @@ def _add_lock(path: Path, files: ProjectFiles, found: MirrorInputs) -> None:
             # With its hashes, upstream's package of the same name and version is not mistaken
             # for one from another index.
             hashes = frozenset(each.removeprefix("sha256:") for each in package.hashes)
-            found.required.append(Required(package.name, specifier, hashes))
+            mirror_inputs.required.append(Required(package.name, specifier, hashes))
 
 
-def _add_requirements(inputs: Inputs, found: MirrorInputs) -> None:
-    found.warnings += inputs.not_on_index
+def _add_requirements(inputs: Inputs, mirror_inputs: MirrorInputs) -> None:
+    mirror_inputs.warnings += inputs.not_on_index
     # Upstream may have a stranger's package under a name that the file expects from there.
     for url in filter(None, (inputs.index_url, *inputs.extra_index_urls)):
-        found.other_indexes.append(without_credentials(url))
+        mirror_inputs.other_indexes.append(without_credentials(url))
     for given in inputs.requirements:
         wanted = given.requirement
         if wanted.name in inputs.excluded:
             continue
         sources = sources_of(wanted.name, inputs.sources)
         if everywhere := [each for each in sources if not each.marker]:
-            found.warnings.append(f"{everywhere[0].origin}: {wanted.name} is from another index")
+            mirror_inputs.warnings.append(
+                f"{everywhere[0].origin}: {wanted.name} is from another index"
+            )
             inputs.excluded.append(wanted.name)
             continue
         overrides = [each for each in inputs.overrides if each.requirement.name == wanted.name]
@@ -94,7 +96,7 @@ def _add_requirements(inputs: Inputs, found: MirrorInputs) -> None:
             extras = f"[{','.join(wanted.extras)}]" if wanted.extras else ""
             marker = f" ; {wanted.marker}" if wanted.marker else ""
             root = f"{wanted.name}{extras}{specifier}{marker}"
-            found.required.append(Required(wanted.name, SpecifierSet(specifier), root=root))
+            mirror_inputs.required.append(Required(wanted.name, SpecifierSet(specifier), root=root))
     inputs.excluded += (each.name for each in inputs.sources if not each.marker)
     inputs.sources = []
-    found.installs.append(inputs)
+    mirror_inputs.installs.append(inputs)

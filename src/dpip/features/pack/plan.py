@@ -149,30 +149,30 @@ class PackPlanner:
         """Return the plan for these platforms. Raises CannotPack, and the errors of indexes."""
         for platform in platforms:
             self._add_platform(platform)
-        found = self._plan.environments
+        environments = self._plan.environments
         # Future Pythons do not count: many compiled packages have a slower pure wheel for them.
-        existing = (each for each in found if each.first_python[1] <= NEWEST_MINOR)
+        existing = (each for each in environments if each.first_python[1] <= NEWEST_MINOR)
         if others_if_pure and any(each.is_pure and each.variables for each in existing):
             for platform in COMMON_PLATFORMS:
                 try:
                     self._add_platform(platform)
                 except CannotPack as error:
                     self._plan.warnings.append(error.message.partition("\n")[0])
-        self._plan.warnings = list(dict.fromkeys([*self._plan.warnings, *_surprises(found)]))
+        self._plan.warnings = list(dict.fromkeys([*self._plan.warnings, *_surprises(environments)]))
         return self._plan
 
     def _add_platform(self, platform: str | None) -> None:
-        found: list[PackedEnvironment] = []
+        environments: list[PackedEnvironment] = []
         failures: dict[int, CannotPack] = {}
         where = f" on {platform}" if platform else ""
-        for minor in self._minors(found, failures):
+        for minor in self._minors(environments, failures):
             try:
-                found += self._environments(minor, platform)
+                environments += self._environments(minor, platform)
             except CannotPack as error:
                 if minor in self._named:
                     raise self._failure(f"Python 3.{minor}{where}", error) from None
                 failures[minor] = error
-        if not found:
+        if not environments:
             # A problem that remains where there is a solution says more than having none.
             minor = min(
                 failures,
@@ -183,9 +183,9 @@ class PackPlanner:
             )
             raise self._failure(f"Python 3.{minor}{where}", failures[minor])
         known = self._plan.environments
-        known += [each for each in found if not any(_covers(old, each) for old in known)]
+        known += [each for each in environments if not any(_covers(old, each) for old in known)]
         # It is no news that a program does not run on old Pythons, or compiled code on future ones.
-        oldest = min(each.first_python[1] for each in found)
+        oldest = min(each.first_python[1] for each in environments)
         gaps = [
             minor
             for minor, error in failures.items()
@@ -205,11 +205,11 @@ class PackPlanner:
         return CannotPack(f"cannot pack for {target}: {message}", hint=cause.hint, **cause.context)
 
     def _minors(
-        self, found: list[PackedEnvironment], failures: dict[int, CannotPack]
+        self, environments: list[PackedEnvironment], failures: dict[int, CannotPack]
     ) -> Iterator[int]:
         """Yield the minor versions to resolve for. The caller adds the results in between."""
         for minor in range(OLDEST_MINOR, LAST_MINOR + 1):
-            is_covered = any((3, minor, 0) < each.python_below for each in found)
+            is_covered = any((3, minor, 0) < each.python_below for each in environments)
             # What fails on one future Python is not tried on the others.
             is_hopeless = max(failures, default=0) > NEWEST_MINOR
             is_wanted = self._all_from is not None and minor >= self._all_from and not is_hopeless
@@ -219,17 +219,17 @@ class PackPlanner:
     def _environments(self, minor: int, platform: str | None) -> list[PackedEnvironment]:
         """Return environments for the patch versions of one Python, the newest first."""
         named = self._named.get(minor, NamedPython(minor))
-        found: list[PackedEnvironment] = []
+        environments: list[PackedEnvironment] = []
         patch, lowest = LAST_PATCH, named.patch or 0
         while patch >= lowest:
             try:
-                found.append(self._environment((3, minor, patch), lowest, platform))
+                environments.append(self._environment((3, minor, patch), lowest, platform))
             except CannotPack:
-                if not found or named.patch is not None:
+                if not environments or named.patch is not None:
                     raise
                 break
-            patch = found[-1].first_python[2] - 1
-        return found
+            patch = environments[-1].first_python[2] - 1
+        return environments
 
     def _environment(
         self, python: PythonVersion, lowest_patch: int, platform: str | None

@@ -130,8 +130,8 @@ class PeerAccess:
     async def open(self, sha256: str) -> StoredArchive | None:
         """Return an archive that `find` has returned, rebuilt from chunks if necessary."""
         contents, record = self._stored.contents, self._stored.catalog.archive(sha256)
-        found = contents.files.find(sha256, record.filename) if record else None
-        return found or await asyncio.to_thread(rebuild_archive, contents, sha256)
+        archive = contents.files.find(sha256, record.filename) if record else None
+        return archive or await asyncio.to_thread(rebuild_archive, contents, sha256)
 
     async def recipe(self, sha256: str) -> CID | None:
         """Return the recipe of an archive that `find` has returned, if it has one."""

@@ -83,20 +83,20 @@ def _state(config: Settings) -> KoiState:
 
 
 def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
-    found = inspection.status()
+    status = inspection.status()
     node = read_record(config.home)
-    found["peers"] = len(_peers(config, inspection))
-    found["running"] = None if node is None else node.url
-    found["trusted_nodes"] = list(config.trusted_nodes)
+    status["peers"] = len(_peers(config, inspection))
+    status["running"] = None if node is None else node.url
+    status["trusted_nodes"] = list(config.trusted_nodes)
     print_result(
-        found,
-        found["rid"],
+        status,
+        status["rid"],
         f"Node: {node.url}" if node else "Node: not running; this is its last known state",
-        f"Peers: {found['peers']}",
+        f"Peers: {status['peers']}",
         f"Trusted peers: {len(config.trusted_nodes)}",
-        f"Events waiting to be sent: {found['waiting']}",
+        f"Events waiting to be sent: {status['waiting']}",
         "Stored objects:",
-        *(f"  {count:>9,}  {kind}" for kind, count in found["held"].items()),
+        *(f"  {count:>9,}  {kind}" for kind, count in status["held"].items()),
         as_json=args.json,
     )
 

@@ -49,16 +49,16 @@ def connect(own: NodeInterface, blocked: BlockedNodes, text: str, seconds: float
             blocked.remove(peer.rid)
         await network.caller.introduce(peer, again=True)
         for _ in range(int(seconds / POLL_INTERVAL)):
-            found = peer.rid or network.caller.node_at(contact.url)
-            if found is not None and network.graph.get_node_profile(found) is not None:
-                return found
+            rid = peer.rid or network.caller.node_at(contact.url)
+            if rid is not None and network.graph.get_node_profile(rid) is not None:
+                return rid
             await runner.sleep(POLL_INTERVAL)
         return None
 
-    found = runner.call(introduce())
-    if found is None:
+    rid = runner.call(introduce())
+    if rid is None:
         raise UnreachablePeer(f"{contact.url} has not responded to the introduction")
-    return str(found)
+    return str(rid)
 
 
 @_koi_errors()

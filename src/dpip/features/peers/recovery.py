@@ -80,10 +80,10 @@ def _is_damaged(database: Path) -> bool:
     query = "PRAGMA quick_check(1)" if is_small else "SELECT 'ok' FROM sqlite_master"
     try:
         with closing(sqlite3.connect(database)) as connection:
-            found = connection.execute(query).fetchone()
+            row = connection.execute(query).fetchone()
     except sqlite3.Error as error:
         return is_damage(error)
-    return found not in {None, ("ok",)}
+    return row not in {None, ("ok",)}
 
 
 def _is_lost(key: Path) -> bool:

@@ -93,7 +93,7 @@ def _setup_requires(texts: Mapping[str, str]) -> list[str] | None:
     try:
         parser.read_string(texts.get("setup.cfg", ""))
         value = parser.get("options", "setup_requires", fallback="")
-        found = [value] if "\n" in value else value.split(";")
+        requirements = [value] if "\n" in value else value.split(";")
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(code)
         calls = [
@@ -106,8 +106,8 @@ def _setup_requires(texts: Mapping[str, str]) -> list[str] | None:
             return None
         for keyword in (each for each in given if each.arg == "setup_requires"):
             literal = ast.literal_eval(keyword.value) or []
-            found += [literal] if isinstance(literal, str) else map(str, literal)
+            requirements += [literal] if isinstance(literal, str) else map(str, literal)
     except (configparser.Error, SyntaxError, ValueError, TypeError, MemoryError, RecursionError):
         return None
-    lines = (line.partition("#")[0].strip() for each in found for line in each.splitlines())
+    lines = (line.partition("#")[0].strip() for each in requirements for line in each.splitlines())
     return [line for line in lines if line]

@@ -240,8 +240,8 @@ class Planner:
                 yield package, not_fetched(package.url, is_git=is_git)
                 continue
             page: ProjectPage | UnavailableFact
-            if found := linked[package]:
-                page = found
+            if linked_page := linked[package]:
+                page = linked_page
             elif self._node is not None:
                 page = self._node.page(package.name, indexes[package].urls)
             else:
@@ -261,12 +261,12 @@ class Planner:
     ) -> tuple[ResolveRequest]:
         """Return what the build of a stored source archive requires; errors go into `plan`."""
         try:
-            found = self._stored.for_file(file).build_needs(file, is_locked=is_locked)
+            build_needs = self._stored.for_file(file).build_needs(file, is_locked=is_locked)
         except DpipError as error:
             plan.problems.append(error.message)
-            found = BuildNeeds(())
-        plan.doubts += filter(None, [found.doubt])
-        return (task.needs.build_request(found.requires, task.target),)
+            build_needs = BuildNeeds(())
+        plan.doubts += filter(None, [build_needs.doubt])
+        return (task.needs.build_request(build_needs.requires, task.target),)
 
     def _add_solution(
         self, alternatives: Sequence[ResolveRequest], indexes: IndexOrder, plan: Plan
@@ -301,10 +301,12 @@ class Planner:
         # Together, the good lines may need other versions than each does alone, and those are the
         # ones that the install takes once the bad lines are corrected.
         together = self._solve(replace(request, requirements=tuple(good)), indexes)
-        found: list[Solution | str] = alone if isinstance(together, str) else [*failed, together]
+        solutions: list[Solution | str] = (
+            alone if isinstance(together, str) else [*failed, together]
+        )
         # A line that fails alone has a reason that names what is missing. If none does, the lines
         # contradict each other, and only the reason of the whole says so.
-        return found if failed else [*found, whole]
+        return solutions if failed else [*solutions, whole]
 
     def _solve_through(
         self, node: PrefetchClient, request: ResolveRequest, indexes: IndexOrder
@@ -329,11 +331,11 @@ class Planner:
         if key not in self._solved:
             try:
                 if self._node is None:
-                    found = solve_stored(request, OfferedPackages(self._stored, indexes))
+                    result = solve_stored(request, OfferedPackages(self._stored, indexes))
                 else:
-                    found = self._solve_through(self._node, request, indexes)
+                    result = self._solve_through(self._node, request, indexes)
                 # The last line of an explanation is its conclusion.
-                solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
+                solved = result if isinstance(result, Solution) else result.explanation.lines[-1]
             except DpipError as error:
                 solved = in_one_line(error)
             if isinstance(solved, str) and self._node and (why := self._node.why_withheld(solved)):

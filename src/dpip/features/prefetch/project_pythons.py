@@ -112,8 +112,8 @@ class Pythons:
 
     @cached_property
     def _first_on_path(self) -> str:
-        found = self._which("python3") or self._which("python")
-        return self._version_of(Path(found)) if found else ""
+        program = self._which("python3") or self._which("python")
+        return self._version_of(Path(program)) if program else ""
 
     def _first_on_path_for_uv(self, allowed: SpecifierSet) -> list[str]:
         """Return the allowed versions in the first folder of PATH that has any.
@@ -123,8 +123,10 @@ class Pythons:
         """
         for folder in self._path.split(os.pathsep):
             for names in (("python3", "python"), _NAMES_WITH_VERSION):
-                if found := [each for each in self._versions_of(names, folder) if each in allowed]:
-                    return found
+                if versions := [
+                    each for each in self._versions_of(names, folder) if each in allowed
+                ]:
+                    return versions
         return []
 
     @cached_property
@@ -142,11 +144,11 @@ class Pythons:
     def _versions_of(self, names: Iterable[str], path: str) -> list[str]:
         """Return the versions of the programs with these names on a search path, if they run."""
         programs = filter(None, (find_program(name, path=path) for name in names))
-        return [found for each in programs if (found := self._version_of(Path(each)))]
+        return [version for each in programs if (version := self._version_of(Path(each)))]
 
     def _in_folder(self, parent: Path) -> list[str]:
         """Return the versions in a folder of uv or pyenv, which has them in its names."""
-        found, folders = [], []
+        versions, folders = [], []
         with suppress(OSError):  # after `su`, a variable may name another user's folder
             folders = list(parent.expanduser().glob("*3.*"))
         for folder in folders:
@@ -154,8 +156,8 @@ class Pythons:
             programs = filter(os.path.isfile, (folder / "bin" / "python3", folder / "python.exe"))
             if match and (program := next(programs, None)):
                 self._programs.setdefault(match[1], program)
-                found.append(match[1])
-        return sorted(found, key=Version, reverse=True)
+                versions.append(match[1])
+        return sorted(versions, key=Version, reverse=True)
 
     def _which(self, name: str) -> str | None:
         return find_program(name, path=self._path)
@@ -184,10 +186,10 @@ class Pythons:
 
 
 def _one_for_each_minor(versions: Iterable[str]) -> list[str]:
-    found: dict[str, str] = {}
+    by_minor: dict[str, str] = {}
     for each in filter(None, versions):
-        found.setdefault(minor(each), each)
-    return sorted(found.values(), key=Version)
+        by_minor.setdefault(minor(each), each)
+    return sorted(by_minor.values(), key=Version)
 
 
 def _search(path: Path, pattern: str) -> str:

@@ -152,8 +152,8 @@ def unread_settings(
                 yield f"{key} in {path}", value
     project = table(read_toml(folder / PROJECT_FILE), "tool")
     for keys in _OF_PROJECTS:
-        if keys[0] == tool and (found := table(project, *keys[:-1]).get(keys[-1])):
-            yield f"tool.{'.'.join(keys)}", found
+        if keys[0] == tool and (setting := table(project, *keys[:-1]).get(keys[-1])):
+            yield f"tool.{'.'.join(keys)}", setting
 
 
 def _of_uv_pip(folder: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:

@@ -445,12 +445,12 @@ def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) 
         texts = {
             name: files.text(folder / name) for name in BUILD_FILES if (folder / name).exists()
         }
-        found = build_needs(texts, folder.resolve().name)
+        build = build_needs(texts, folder.resolve().name)
     except DpipError as error:
         needs.problems.append(error.message)
         return
-    needs.requests.append((needs.build_request(found.requires, target),))
-    needs.doubts += filter(None, [found.doubt])
+    needs.requests.append((needs.build_request(build.requires, target),))
+    needs.doubts += filter(None, [build.doubt])
 
 
 def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:

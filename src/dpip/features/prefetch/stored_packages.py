@@ -147,8 +147,8 @@ class StoredIndex:
     def why_not_named(self, filename: str) -> list[str]:
         """Return `why_not` for each file of this name."""
         name = project_from_filename(filename) or ""
-        found = self._catalog.files_named(name, filename, listed=False)
-        return [self._why_not(file.key, filename) for file in found]
+        records = self._catalog.files_named(name, filename, listed=False)
+        return [self._why_not(file.key, filename) for file in records]
 
     def _why_not(self, key: str, filename: str) -> str:
         notice = self._guard and self._guard.about_file(key, filename)
@@ -251,11 +251,11 @@ class StoredIndex:
             except InvalidArchive as error:
                 raise BadMetadata(f"{file.filename}: not a source distribution: {error}") from None
             texts = {name: data.decode("utf-8", "replace") for name, data in read.items()}
-            found = build_needs(texts, file.filename)
-            if found.doubt or is_locked or static_metadata(path, file.filename) is not None:
-                return found
+            needs = build_needs(texts, file.filename)
+            if needs.doubt or is_locked or static_metadata(path, file.filename) is not None:
+                return needs
         doubt = f"the dependencies of {file.filename} are known only after a build"
-        return found._replace(doubt=doubt)
+        return needs._replace(doubt=doubt)
 
     @contextmanager
     def _opened(self, file: CandidateFile) -> Iterator[Path]:
@@ -278,11 +278,11 @@ class StoredUrls(StoredIndex):
     def links_on(self, url: str) -> tuple[File, ...] | None:
         """Return the files on a page of --find-links; None if it is not stored."""
         if url not in self._links:
-            found = (
+            indexes = (
                 stored_links(self._catalog, as_requested(url), is_verified=is_verified)
                 for is_verified in {True, self.needs_certificate(url)}
             )
-            index = next(filter(None, found), None)
+            index = next(filter(None, indexes), None)
             if index is None or (page := index.project(LINKS)) is None:
                 return None
             self._links[url] = tuple(file for file in page.files if index_root(file.url))
@@ -311,8 +311,12 @@ class StoredUrls(StoredIndex):
         if why := self.why_not(file):
             return UnavailableFact("offline", why)
         file = replace(file, sha256=self._key_of(file))
-        found = self.dependencies(file)
-        return found if isinstance(found, UnavailableFact) else DirectReference(url, file, found)
+        dependencies = self.dependencies(file)
+        return (
+            dependencies
+            if isinstance(dependencies, UnavailableFact)
+            else DirectReference(url, file, dependencies)
+        )
 
     def record(self, file: CandidateFile) -> FileRecord | None:
         """Return a stored file under the name that it has in a snapshot."""
@@ -333,10 +337,10 @@ class StoredUrls(StoredIndex):
         """Return `why_not` for each file of this name."""
         name = project_from_filename(filename) or ""
         indexes = map(self._catalog.for_index, BY_URL)
-        found = (
+        files = (
             file for each in indexes for file in each.files_named(name, filename, listed=False)
         )
-        return [self._why_not(file.sha256 or "", filename) for file in found]
+        return [self._why_not(file.sha256 or "", filename) for file in files]
 
     def _key_of(self, file: CandidateFile) -> str:
         return file.sha256 or self._last_hash(file.url)
@@ -406,22 +410,22 @@ class StoredPackages:
         """Return where the relay may have stored the pages of a URL."""
         if url == OWN:
             return [self.own]
-        found = [self._get(url)]
+        places = [self._get(url)]
         if not self.urls.needs_certificate(url):
-            found.append(self._get(url + UNVERIFIED))
+            places.append(self._get(url + UNVERIFIED))
         # Pages of upstream are there if they came with the node's own login.
-        return [*found, self.own] if url in self.upstream else found
+        return [*places, self.own] if url in self.upstream else places
 
     def answering(self, url: str, name: str) -> StoredIndex:
         """Return the place with the answer of an index about a project, after a redirect."""
-        found = self._newest(url, name)
-        record = found.page_record(name)
+        index = self._newest(url, name)
+        record = index.page_record(name)
         if record is None or not record.location:
-            return found
+            return index
         # Some servers send tools on to the public index for the names that they lack.
         page = urljoin(f"{url}{name}/", record.location)
         target = index_root(page.removesuffix("/").rpartition("/")[0])
-        return self._newest(target, name) if target else found
+        return self._newest(target, name) if target else index
 
     def _newest(self, url: str, name: str) -> StoredIndex:
         """As the relay does in an outage, prefer a page to a refusal, and then the newest."""

@@ -35,14 +35,14 @@ def add_token(
 def remove_token(databases: Databases, name_or_id: str, user: str = "") -> None:
     """Revoke a token. Raises NoSuchToken, and UsageError if several tokens have the name."""
     tokens = PrivatePackages(databases.state).tokens()
-    found = [each.id for each in tokens if each.id == name_or_id]
-    found = found or [each.id for each in tokens if each.name == name_or_id]
-    if not found:
+    ids = [each.id for each in tokens if each.id == name_or_id]
+    ids = ids or [each.id for each in tokens if each.name == name_or_id]
+    if not ids:
         raise NoSuchToken(f"no token has the name or ID {name_or_id!r}")
-    if len(found) > 1:
-        hint = f"give the ID of one: {', '.join(found)}; see `dpip private token list`"
-        raise UsageError(f"{len(found)} tokens have the name {name_or_id!r}", hint=hint)
-    PrivatePackages(databases.state).drop_token(found[0], user)
+    if len(ids) > 1:
+        hint = f"give the ID of one: {', '.join(ids)}; see `dpip private token list`"
+        raise UsageError(f"{len(ids)} tokens have the name {name_or_id!r}", hint=hint)
+    PrivatePackages(databases.state).drop_token(ids[0], user)
 
 
 def add_upload(databases: Databases, path: str, project: str, filename: str, sha256: str) -> str:

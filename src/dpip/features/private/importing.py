@@ -218,12 +218,14 @@ def _noting_problem(result: ProjectResult) -> Iterator[None]:
 
 def _verify(path: Path, file: File) -> str:
     """Return the SHA-256 of a copy. Raises UpstreamInvalid if the page disagrees."""
-    found = {}
+    digests = {}
     for name in {"sha256", *(file.hashes.keys() & HASHES)}:
         with path.open("rb") as content:
             new = partial(hashlib.new, name, usedforsecurity=False)
-            found[name] = hashlib.file_digest(content, new).hexdigest()
-    wrong = [name for name in found if file.hashes.get(name, found[name]).lower() != found[name]]
+            digests[name] = hashlib.file_digest(content, new).hexdigest()
+    wrong = [
+        name for name in digests if file.hashes.get(name, digests[name]).lower() != digests[name]
+    ]
     if file.size not in {None, path.stat().st_size}:
         wrong.append("size")
     if wrong:
@@ -231,15 +233,15 @@ def _verify(path: Path, file: File) -> str:
     if not file.hashes.keys() & HASHES and not is_sound(path):
         # A released file cannot be replaced, so a login page in its place would stay forever.
         raise UpstreamInvalid(f"{file.filename} is damaged, and the index gives no hash")
-    return found["sha256"]
+    return digests["sha256"]
 
 
 def _upload_time(listed: str | None, modified: float) -> str | None:
     """Return the time on the page, else that of the last change; None if neither is plausible."""
     now = datetime.now(UTC)
     with contextlib.suppress(ValueError, OverflowError):
-        found = datetime.fromisoformat(listed or "")
-        return format_time(min(now, found.replace(tzinfo=found.tzinfo or UTC).astimezone(UTC)))
+        moment = datetime.fromisoformat(listed or "")
+        return format_time(min(now, moment.replace(tzinfo=moment.tzinfo or UTC).astimezone(UTC)))
     if modified <= 0:
         return None
     return format_time(datetime.fromtimestamp(min(modified, now.timestamp()), UTC))

@@ -33,17 +33,17 @@ async def listed_by(upstream: ConfiguredIndex, names: Iterable[str]) -> set[str]
     """Return those normalized names that upstream lists; None if its list cannot be had."""
     if upstream.is_offline:
         return None
-    wanted, found, is_empty = set(names), set(), True
+    wanted, listed, is_empty = set(names), set(), True
     try:
         async for entry in upstream.projects():
             is_empty = False
             if entry.key in wanted:
-                found.add(entry.key)
+                listed.add(entry.key)
     except DpipError as error:
         log.info("no list of projects: %s", error.message)
         return None
     # Some proxies send an empty page in place of a list.
-    return None if is_empty else found
+    return None if is_empty else listed
 
 
 async def has_project(upstream: ConfiguredIndex, databases: Databases, name: str) -> bool | None:

@@ -25,13 +25,13 @@ def own_provider(settings: Settings, port: int) -> RoutingPeer | None:
     is damaged.
     """
     if settings.public_url:
-        found = [multiaddr(settings.public_url)]
+        candidates = [multiaddr(settings.public_url)]
     else:
-        found = [multiaddr(f"http://{_bracketed(settings.host)}:{port}")]
+        candidates = [multiaddr(f"http://{_bracketed(settings.host)}:{port}")]
         if settings.tls_files:
             secure = f"https://{_bracketed(settings.host)}:{settings.tls_port}"
-            found.insert(0, multiaddr(secure))
-    addresses = tuple(address for address in found if address is not None)
+            candidates.insert(0, multiaddr(secure))
+    addresses = tuple(address for address in candidates if address is not None)
     if not addresses:
         return None
     try:

@@ -62,17 +62,17 @@ class Subscription:
         try:
             address = parse_address(given)
             urls = (address.gateway, *map(gateway_url, filter(None, gateways.split("+"))))
-            found = cls("", tuple(dict.fromkeys(filter(None, urls))), only=only, keep=keep)
+            subscription = cls("", tuple(dict.fromkeys(filter(None, urls))), only=only, keep=keep)
             if address.path:
                 raise InvalidPath("it has a path")
             if address.kind == "ipfs":
-                return replace(found, root=str(CID.parse(address.target).to_v1()))
+                return replace(subscription, root=str(CID.parse(address.target).to_v1()))
             domain, _, name = address.target.partition("=")
             if not is_domain(domain):
                 domain, name = "", address.target
             if name or not domain:
                 name = parse_name(name).encode("k")
-            return replace(found, name=name, domain=domain.lower())
+            return replace(subscription, name=name, domain=domain.lower())
         except InvalidArgument as error:
             raise UsageError(f"invalid gateway: {error}", hint="use an http(s) URL") from None
         except IpfsError:

@@ -65,12 +65,12 @@ class KuboUnavailable(DpipError):
 def client(settings: Settings) -> Kubo:
     """Return a client for the daemon. Raises UsageError for an invalid address."""
     # Not `split_credentials`: a token and a user with an empty password differ by the colon.
-    found = _LOGIN.search(settings.kubo)
+    match = _LOGIN.search(settings.kubo)
     try:
         url = server_url(_LOGIN.sub("", settings.kubo)).removesuffix("/api/v0")
     except InvalidArgument as error:
         raise UsageError(f"setting kubo: {error}") from None
-    return Kubo(url, authorization=unquote(found[1]) if found else None)
+    return Kubo(url, authorization=unquote(match[1]) if match else None)
 
 
 def update_daemon(settings: Settings, done: str) -> None:
@@ -167,13 +167,13 @@ class KuboConnection:
         """Return the valid IPNS records of the home's keys, and of followed indexes."""
 
         def valid(names: Iterable[str]) -> dict[str, bytes]:
-            found = {}
+            by_name = {}
             for name in names:
                 with contextlib.suppress(NotFound):
                     record = records(self._settings).get(parse_name(name))
                     if record.expires > time.time_ns():
-                        found[name] = record.raw
-            return found
+                        by_name[name] = record.raw
+            return by_name
 
         own = (key.name.encode("k") for _, key in keys(self._settings))
         return valid(own), valid(ipns_names(self._settings.followed_indexes))

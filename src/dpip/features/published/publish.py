@@ -153,8 +153,8 @@ class Publisher:
     def published_state(self, name: str) -> str | None:
         """Return the `state` of a published project, or None if it is not published."""
         row = self._database.execute("SELECT source FROM published WHERE name=?", (name,))
-        found = row.fetchone()
-        return str(found[0]) if found else None
+        state = row.fetchone()
+        return str(state[0]) if state else None
 
     def publish(
         self,
@@ -291,14 +291,14 @@ def project_change(
 def _published_files(
     project: Project, catalog: Catalog, archives: Archives, is_private: Callable[[str], bool]
 ) -> dict[str, PublishedFile]:
-    found: dict[str, PublishedFile] = {}
+    files: dict[str, PublishedFile] = {}
     for file in project.files:
         archive = _archive(file.sha256, file.filename, catalog, archives)
         # In this order, because a private file is marked before it is stored.
         if archive is not None and not is_private(archive.sha256):
             metadata = _metadata(file, archive, catalog, archives) if file.is_wheel else None
-            found[file.filename] = PublishedFile(archive.root, tsize(archives, archive), metadata)
-    return found
+            files[file.filename] = PublishedFile(archive.root, tsize(archives, archive), metadata)
+    return files
 
 
 def _metadata(file: File, archive: Archive, catalog: Catalog, archives: Archives) -> bytes | None:

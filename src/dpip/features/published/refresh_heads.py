@@ -129,28 +129,28 @@ def _search_name(settings: Settings, followed: Subscription, peers: Remote | Non
     name, now = parse_name(followed.name), time.time_ns()
 
     def ask(remote: Remote) -> list[ipns.Record]:
-        found = [ipns.verify(raw, name) for raw in remote.records(followed.name)]
-        for record in found:
+        verified = [ipns.verify(raw, name) for raw in remote.records(followed.name)]
+        for record in verified:
             if record.expires > now:
                 with disk_errors(settings.home):
                     records(settings).put(name, record.raw, now)
-        return found
+        return verified
 
-    known, found, reasons = followed.head(settings.home), [], []
+    known, verified, reasons = followed.head(settings.home), [], []
     # Peers announce each head, but only once: perhaps before this home followed the index.
     more = [peers] if peers is not None and (known is None or known.expires <= now) else []
     remotes = open_remotes(settings, followed.urls)
     for answer in [in_thread(partial(ask, remote)) for remote in (*remotes, *more)]:
         try:
-            found += answer.result()
+            verified += answer.result()
         except IpfsError as error:
             reasons.append(str(error))
     for remote in remotes:
         remote.close()
-    best = ipns.best([*found, *filter(None, [followed.head(settings.home)])])
+    best = ipns.best([*verified, *filter(None, [followed.head(settings.home)])])
     if best is not None and best.expires <= now and followed.head(settings.home) in {None, known}:
         raise _expired(followed, best, is_in_use=known is not None)
-    if best is not None and (found or not remotes):
+    if best is not None and (verified or not remotes):
         return best
     why = "; ".join(reasons) or ("dpip is offline" if settings.offline else "it has no gateway")
     raise NoHead(

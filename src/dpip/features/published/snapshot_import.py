@@ -114,18 +114,18 @@ def verified(
             for root in blocks.roots
         )
         first, *second = (root.to_v1() for root in blocks.roots)
-        found = VerifiedIndex(
+        index = VerifiedIndex(
             first, next(iter(second), None), public, next(iter(private), []), blocks
         )
-        _unpack_all(path, found, folder, progress)
+        _unpack_all(path, index, folder, progress)
         with _blaming(path, "a page"):
-            unpacked = {each.cid.multihash for each in (*found.public, *found.private)}
+            unpacked = {each.cid.multihash for each in (*index.public, *index.private)}
             for root in blocks.roots:
                 for _ in walk(blocks, root, unpacked):
                     pass
         if blocks.damage is not None:
             raise BadSnapshot(f"{path} is damaged: {blocks.damage}")
-        yield found
+        yield index
 
 
 def root_of(path: Path) -> CID:
@@ -164,19 +164,19 @@ def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[Listed]:
         entries = _entries(blocks, root)
     if PAGE not in entries:
         raise BadSnapshot(f"{path} is not a snapshot", hint="use `dpip ipfs car import` for it")
-    found: list[Listed] = []
+    listed: list[Listed] = []
     for name, cid in entries.items():
         if is_valid_name(name) and normalize(name) == name:
-            found += _of_project(path, blocks, name, cid)
-        if len(found) > MAX_FILES:
+            listed += _of_project(path, blocks, name, cid)
+        if len(listed) > MAX_FILES:
             raise BadSnapshot(f"{path} has more than {MAX_FILES:,} files", hint="")
-    files = [file for file, *_ in found]
+    files = [file for file, *_ in listed]
     beside = root_files(files)
     _check_names(path, "", entries, {*beside, *(file.project for file in files)})
     for name in sorted(beside.keys() & entries.keys()):
         with _blaming(path, "a page"):
             _check_content(path, name, blocks, entries[name], beside[name])
-    return found
+    return listed
 
 
 def _of_project(

@@ -250,7 +250,7 @@ def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
     if not args.output or args.upgrade or output.is_stream(args.output):
         return EarlierLock()
     try:
-        found = read_earlier_lock(decode(Path(args.output).read_bytes()), args.format, os.environ)
+        earlier = read_earlier_lock(decode(Path(args.output).read_bytes()), args.format, os.environ)
     except FileNotFoundError:
         return EarlierLock()
     except (OSError, ValueError, LookupError) as error:
@@ -258,7 +258,7 @@ def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
             f"cannot read the versions in {args.output}: {getattr(error, 'strerror', error)}",
             hint="repair the file, or replace it with --upgrade",
         ) from None
-    return found.without({parse_dependency(each).name for each in args.upgrade_package})
+    return earlier.without({parse_dependency(each).name for each in args.upgrade_package})
 
 
 def _watched_states(args: argparse.Namespace, default: DefaultIndex) -> dict[str, str] | None:

@@ -112,10 +112,10 @@ def make_request(given: CommandInputs) -> ResolveRequest:
     options = given.options
     python, system, tags = options.python_version, options.python_platform, options.platform
     wanted = target(python, system, tags, implementation=options.implementation, abis=options.abi)
-    found = to_request(given.inputs, wanted)
+    request = to_request(given.inputs, wanted)
     exclude_newer = options.exclude_newer
     if exclude_newer is None:  # not `or`, because 0 is a time too
-        exclude_newer = found.exclude_newer
+        exclude_newer = request.exclude_newer
     # A project's `environments` and `required-environments` are about a lock file for all
     # platforms. They mean nothing to a solution for a single one.
     environments: tuple[str, ...] = ()
@@ -124,14 +124,14 @@ def make_request(given: CommandInputs) -> ResolveRequest:
         environments = tuple(given.inputs.environments)
         required_environments += tuple(given.inputs.required_environments)
     return msgspec.structs.replace(
-        found,
-        resolution=options.resolution or found.resolution,
+        request,
+        resolution=options.resolution or request.resolution,
         exclude_newer=exclude_newer,
         exclude_newer_packages={
-            **found.exclude_newer_packages,
+            **request.exclude_newer_packages,
             **dict(options.exclude_newer_package),
         },
-        prefer_binary=options.prefer_binary or found.prefer_binary,
+        prefer_binary=options.prefer_binary or request.prefer_binary,
         ignore_requires_python=options.ignore_requires_python,
         no_dependencies=options.no_deps,
         universal=options.universal,

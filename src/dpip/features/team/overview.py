@@ -87,7 +87,7 @@ def members_of(
     contacts: Mapping[str, Contact], serial: int | None, invitations: Collection[str], now: float
 ) -> list[Member]:
     """Return the members, first those that lack the rules with `serial`, last the uninvited."""
-    found = []
+    members = []
     for label, contact in contacts.items():
         invitation, _, machine = label.partition(", ")
         report = contact.report
@@ -103,9 +103,9 @@ def members_of(
             saved_bytes=report.saved_bytes if is_of_this_month else 0,
             upstream_bytes=report.upstream_bytes if is_of_this_month else 0,
         )
-        found.append(member)
-    found.sort(key=lambda each: (each.invitation, each.machine))
-    return sorted(found, key=lambda each: (not each.is_invited, bool(each.has_current_rules)))
+        members.append(member)
+    members.sort(key=lambda each: (each.invitation, each.machine))
+    return sorted(members, key=lambda each: (not each.is_invited, bool(each.has_current_rules)))
 
 
 def savings_of(counters: Mapping[str, int], members: Sequence[Member]) -> TeamSavings:

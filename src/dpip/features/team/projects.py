@@ -142,11 +142,11 @@ def _dependencies(document: dict[str, Any]) -> set[str]:
         *table(document, "dependency-groups").values(),
     ]
     texts = (text for group in groups if isinstance(group, list) for text in group)
-    found = (_NAME.match(text) for text in texts if isinstance(text, str))
+    matches = (_NAME.match(text) for text in texts if isinstance(text, str))
     # A path, a repository or a member of the workspace needs no index. Nor do its own extras.
     elsewhere = [
         *table(document, "tool", "uv", "sources"),
         table(document, "project").get("name"),
     ]
-    names = {normalize(each[1]) for each in found if each and not each[2]}
+    names = {normalize(each[1]) for each in matches if each and not each[2]}
     return names - {normalize(str(name)) for name in elsewhere}

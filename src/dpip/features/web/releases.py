@@ -82,10 +82,10 @@ class ReleaseView:
     def warnings(self) -> list[str]:
         """What the index says against the release."""
         reasons = {file.yanked for file, _ in self.files if file.yanked is not None}
-        found = [f"Yanked: {reason or 'no reason given'}" for reason in sorted(reasons)[:3]]
+        warnings = [f"Yanked: {reason or 'no reason given'}" for reason in sorted(reasons)[:3]]
         if (project := self.project).status != "active":
-            found.append(f"This project is {project.status}. {project.status_reason or ''}")
-        return found
+            warnings.append(f"This project is {project.status}. {project.status_reason or ''}")
+        return warnings
 
     @property
     def links(self) -> list[tuple[str, str]]:
@@ -143,13 +143,13 @@ class ReleaseReader:
 
     def publishers(self, release: ReleaseView) -> dict[str, str]:
         """Return the publishers that the stored provenance claims, by file name."""
-        found = {}
+        publishers = {}
         for file, archive in release.files:
             if archive and (body := self._catalog.provenance(archive.sha256, file.filename)):
                 for bundle in msgspec.json.decode(body, type=Provenance).attestation_bundles[:1]:
                     claims = map(bundle.publisher.get, ("kind", "repository", "workflow", "email"))
-                    found[file.filename] = " ".join(str(claim) for claim in claims if claim)
-        return found
+                    publishers[file.filename] = " ".join(str(claim) for claim in claims if claim)
+        return publishers
 
     def _metadata(self, files: list[File]) -> bytes:
         for key in map(file_key, files):

@@ -108,15 +108,15 @@ class Views:
 
     async def uv_file(self, url: str, name: str) -> bytes:
         """Return one of the two files with which uv uses this node, for image builds."""
-        if not (found := await self.run(_uv_files, url, self._core.defaults.public_hosts)):
+        if not (files := await self.run(_uv_files, url, self._core.defaults.public_hosts)):
             raise FileNotFound("this node has no pip, so it does not know the public index")
-        return f"{found[name]}\n".encode()
+        return f"{files[name]}\n".encode()
 
     async def search(self, visitor: Visitor, text: str, start: str) -> View:
         """Show the projects whose names begin with a text, from the name `start` on."""
         text = text[:MAX_QUERY].strip()
-        found = self._projects(visitor, normalize(text), start)
-        results = await self.run(lambda: list(islice(found, PAGE_SIZE + 1)))
+        projects = self._projects(visitor, normalize(text), start)
+        results = await self.run(lambda: list(islice(projects, PAGE_SIZE + 1)))
         following = results.pop()[0] if len(results) > PAGE_SIZE else ""
         return "search", {"query": text, "results": results, "following": following}
 

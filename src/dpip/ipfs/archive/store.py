@@ -270,14 +270,14 @@ class LocalArchives:
     def __iter__(self) -> Iterator[StoredArchive]:
         """Iterate over all archives in order of their hash."""
         for folder in (f for prefix in _entries(self._whole) for f in _entries(prefix)):
-            if (found := self.find(folder.name)) is not None:
-                yield found
+            if (archive := self.find(folder.name)) is not None:
+                yield archive
 
     def strays(self) -> Iterator[Path]:
         """Yield files in folders that are not named by a hash, and second files of one hash."""
         for path in self._whole.glob("??/*/*"):
-            found = self.find(path.parent.name)
-            if found is None or found.path != path:
+            archive = self.find(path.parent.name)
+            if archive is None or archive.path != path:
                 yield path
 
 

@@ -126,15 +126,15 @@ def content_size(head: bytes) -> int:
 
 def _pax(head: bytes, body: slice) -> dict[bytes, bytes]:
     """Return the pax records in the body of a header block."""
-    found, at = {}, body.start
+    fields, at = {}, body.start
     while at < body.stop:
         record = _RECORD.match(head, at, body.stop)
         end = at + int(record[1]) if record else 0
         if not record or not record.end() < end <= body.stop:
             raise InvalidArchive("tar member has damaged pax records")
-        found[record[2]] = head[record.end() : end - 1]
+        fields[record[2]] = head[record.end() : end - 1]
         at = end
-    return found
+    return fields
 
 
 def _size(block: bytes) -> int:
@@ -156,12 +156,12 @@ def _checksum(block: bytes) -> int:
 
 def _extended_headers(head: bytes) -> list[tuple[int, slice]]:
     """Return type and body position of each header block before the last one."""
-    found, at = [], 0
+    headers, at = [], 0
     while at + BLOCK < len(head):
         size = _octal(head[at + 124 : at + 136])
-        found.append((head[at + _TYPE], slice(at + BLOCK, at + BLOCK + size)))
+        headers.append((head[at + _TYPE], slice(at + BLOCK, at + BLOCK + size)))
         at += BLOCK + _padded(size)
-    return found
+    return headers
 
 
 def is_file(head: bytes) -> bool:
@@ -231,12 +231,12 @@ def _pax_times(head: bytes) -> list[slice]:
 
 def _values(head: bytes, body: slice, key: bytes) -> list[slice]:
     """Return the positions of a key's values in the pax records of `body`."""
-    found, at = [], body.start
+    values, at = [], body.start
     while record := _RECORD.match(head, at, body.stop):
         end = at + int(record[1])
         if end > body.stop or end <= record.end():
             break
         if record[2] == key:
-            found.append(slice(record.end(), end - 1))
+            values.append(slice(record.end(), end - 1))
         at = end
-    return found
+    return values

@@ -111,12 +111,12 @@ class ArchiveTail:
             count: The exact number of bytes; InvalidArchive is raised if there are fewer.
         """
         if at >= self.start:
-            found = self.data[at - self.start : at - self.start + count]
+            chunk = self.data[at - self.start : at - self.start + count]
         else:
-            found = yield at, count
-        if len(found) != count:
+            chunk = yield at, count
+        if len(chunk) != count:
             raise InvalidArchive("zip file is truncated")
-        return found
+        return chunk
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,8 +180,8 @@ def run(steps: Steps[T], read: Callable[[int, int], bytes]) -> T:
         while True:
             wanted = steps.send(read(*wanted))
     except StopIteration as done:
-        found: T = done.value
-        return found
+        result: T = done.value
+        return result
 
 
 class Sliceable(Protocol):
@@ -286,7 +286,7 @@ def _wide(at: int, narrow: Sequence[int], records: bytes) -> list[int]:
 
 def _entries(records: bytes, start: int, count: int, *, strict: bool) -> list[CentralEntry]:
     """Parse the central directory, which is `records` at offset `start`."""
-    found, at = [], 0
+    entries, at = [], 0
     for _ in range(count):
         if at + CENTRAL > len(records) or not records.startswith(CENTRAL_MAGIC, at):
             raise InvalidArchive("zip central directory is damaged")
@@ -319,7 +319,7 @@ def _entries(records: bytes, start: int, count: int, *, strict: bool) -> list[Ce
             if -1 in {size, packed, offset}:
                 raise InvalidArchive(f"zip member {name!r} has no zip64 sizes")
         central = slice(start + at, start + comment_at + comment)
-        found.append(
+        entries.append(
             CentralEntry(
                 name=name,
                 flags=flags,
@@ -335,9 +335,9 @@ def _entries(records: bytes, start: int, count: int, *, strict: bool) -> list[Ce
     if at != len(records):
         raise InvalidArchive("zip central directory has data after its last member")
     # Of two members with one name, some programs take the first and others the last.
-    if strict and len({entry.name for entry in found}) != count:
+    if strict and len({entry.name for entry in entries}) != count:
         raise InvalidArchive("zip file has two members with the same name")
-    return found
+    return entries
 
 
 def _placed(entries: list[CentralEntry], stop: int) -> tuple[CentralEntry, ...]:
@@ -379,7 +379,7 @@ def _extra(field: bytes, name: bytes) -> tuple[int, ...]:
 
     `field` is a sequence of them, each with its kind, its size and its value.
     """
-    found: tuple[int, ...] = ()
+    numbers: tuple[int, ...] = ()
     kinds, at = set(), 0
     while at < len(field):
         # Padded, so that a truncated field reaches the check below and raises no struct.error.
@@ -392,11 +392,11 @@ def _extra(field: bytes, name: bytes) -> tuple[int, ...]:
             raise InvalidArchive(f"zip member {decode_name(name)!r} has a damaged extra field")
         kinds.add(kind)
         if kind == _ZIP64:
-            found = struct.unpack_from(f"<{size // 8}Q", value)
+            numbers = struct.unpack_from(f"<{size // 8}Q", value)
         # Info-ZIP's "Unicode path": a version, a checksum, and a name that only some programs use.
         if kind == _OTHER_NAME and value[5:] != name:
             raise InvalidArchive(f"zip member has two names: {name!r} and {value[5:]!r}")
-    return found
+    return numbers
 
 
 def read_members(
@@ -457,8 +457,8 @@ def read_content(directory: CentralDirectory, entry: CentralEntry, limit: int) -
     return stream
 
 
-def _check_descriptor(entry: CentralEntry, found: bytes) -> None:
-    if found != descriptor(len(found), entry.crc, entry.packed, entry.size):
+def _check_descriptor(entry: CentralEntry, actual: bytes) -> None:
+    if actual != descriptor(len(actual), entry.crc, entry.packed, entry.size):
         raise InvalidArchive("zip data descriptor does not match the directory")
 
 

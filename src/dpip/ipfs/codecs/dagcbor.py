@@ -188,7 +188,7 @@ class _Reader:
             raise InvalidBlock("DAG-CBOR text is not UTF-8") from None
 
     def mapping(self, number: int, depth: int) -> dict[str, Any]:
-        found: dict[str, Any] = {}
+        mapping: dict[str, Any] = {}
         last: tuple[int, bytes] | None = None
         for _ in range(self.countable(number)):
             first = self.take(1)[0]
@@ -199,8 +199,8 @@ class _Reader:
             if last is not None and rank <= last:
                 raise InvalidBlock("DAG-CBOR keys are duplicate or not sorted")
             last = rank
-            found[key] = self.value(depth + 1)
-        return found
+            mapping[key] = self.value(depth + 1)
+        return mapping
 
     def link(self, tag: int) -> CID:
         first = self.take(1)[0]

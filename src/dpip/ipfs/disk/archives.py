@@ -319,10 +319,10 @@ class Archives:
             self.store.journal.write(line)
             number = record(db, line, int(self.store.clock()))
             record_leaves(db, number, file.leaves)
-        found = self.find(whole.sha256)
-        if found is None:
+        archive = self.find(whole.sha256)
+        if archive is None:
             raise NotFound(f"{whole.filename} was removed while it came in")
-        return found
+        return archive
 
     def _one(self, column: str, value: bytes | str) -> Archive | None:
         row = self.store.index.read_one(

@@ -136,8 +136,8 @@ def blocks(data: bytes) -> list[Block]:
     plain = data[frame.data_at :]
     if frame.compressed:
         plain = decompress(plain, frame.plain_size)
-    found, at = [], 0
+    blocks, at = [], 0
     for cid, size in zip(frame.cids, frame.sizes, strict=True):
-        found.append(Block(cid, verify(cid, plain[at : at + size])))
+        blocks.append(Block(cid, verify(cid, plain[at : at + size])))
         at += size
-    return found
+    return blocks

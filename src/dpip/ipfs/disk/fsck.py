@@ -113,11 +113,11 @@ def _frame(
     store: DiskBlockstore, number: int, place: tuple[int, int, int], *, repair: bool
 ) -> Iterator[FileFinding]:
     """Compare the blocks of a frame with the index."""
-    found: dict[bytes, int] = {}
+    sizes: dict[bytes, int] = {}
     damaged = ""
     try:
         for block in frames.blocks(store.packs.read(*place)):
-            found[block.cid.multihash] = len(block.data)
+            sizes[block.cid.multihash] = len(block.data)
     except FileNotFoundError:
         damaged = "pack is missing"
     except IpfsError as error:
@@ -126,7 +126,7 @@ def _frame(
     if damaged and store.index.read_one(where, number) != place:
         return  # compaction has moved it during the check
     rows = store.index.read("SELECT hash, size FROM blocks WHERE frame = ?", number)
-    bad = [multihash for multihash, size in rows if found.get(multihash) != size]
+    bad = [multihash for multihash, size in rows if sizes.get(multihash) != size]
     if not bad:
         return
     if repair:

@@ -157,15 +157,15 @@ def remove_unpinned(
 ) -> bool:
     """Remove an archive, unless it was used or pinned since; return whether it was removed."""
 
-    def is_removable(found: Archive) -> bool:
+    def is_removable(candidate: Archive) -> bool:
         marks.update()
-        was_used_since = found.used != archive.used
-        was_pinned_since = found.root.multihash in marks.seen
+        was_used_since = candidate.used != archive.used
+        was_pinned_since = candidate.root.multihash in marks.seen
         if was_used_since or was_pinned_since:
             return False
         # The caller's own records go first. After a crash they may then lack an archive that is
         # still stored, but they never offer one that is gone.
-        forget(found.sha256)
+        forget(candidate.sha256)
         return True
 
     return archives.remove(archive.sha256, only_if=is_removable)

@@ -97,8 +97,8 @@ STATUSES: tuple[tuple[type[IpfsError], HTTPStatus], ...] = (
 
 def response_for_error(error: IpfsError) -> GatewayResponse:
     """Return the response for an error of this package."""
-    found = (status for kind, status in STATUSES if isinstance(error, kind))
-    return error_response(next(found, HTTPStatus.INTERNAL_SERVER_ERROR), str(error))
+    statuses = (status for kind, status in STATUSES if isinstance(error, kind))
+    return error_response(next(statuses, HTTPStatus.INTERNAL_SERVER_ERROR), str(error))
 
 
 def error_response(status: HTTPStatus, message: str) -> GatewayResponse:

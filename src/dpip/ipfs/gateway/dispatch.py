@@ -30,11 +30,11 @@ _BARE_ROOT = re.compile(r"/ip[fn]s/[^/]+")
 def answer(source: ContentSource, request: GatewayRequest) -> GatewayResponse:
     """Return the response to a GET or HEAD request. Errors of content become error responses."""
     try:
-        found = _redirects(request) or _answer(source, request, ContentPath.parse(request.path))
+        response = _redirects(request) or _answer(source, request, ContentPath.parse(request.path))
     except IpfsError as error:
-        found = response_for_error(error)
-    found.headers["content-security-policy"] = SANDBOX
-    return found
+        response = response_for_error(error)
+    response.headers["content-security-policy"] = SANDBOX
+    return response
 
 
 def _redirects(request: GatewayRequest) -> GatewayResponse | None:
@@ -84,11 +84,11 @@ def _answer(source: ContentSource, request: GatewayRequest, path: ContentPath) -
     if location := content_location(request, chosen):
         extra["content-location"] = location
     try:
-        found = _by_format(source, request, path, chosen)
+        response = _by_format(source, request, path, chosen)
     except IpfsError as error:
-        found = response_for_error(error)
-    found.headers.update(extra)
-    return found
+        response = response_for_error(error)
+    response.headers.update(extra)
+    return response
 
 
 def _path_header(path: ContentPath, request: GatewayRequest) -> str:

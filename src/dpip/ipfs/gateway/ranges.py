@@ -46,10 +46,10 @@ def ranged(
 
 def parse_range(header: str, size: int) -> tuple[int, int]:
     """Return start and stop of a range, cut at `size`. Raises InvalidArgument."""
-    found = _RANGE.match(header)
-    if found is None or (found[2] and int(found[2]) < int(found[1])):
+    match = _RANGE.match(header)
+    if match is None or (match[2] and int(match[2]) < int(match[1])):
         raise InvalidArgument(f"invalid range request: {header[:100]!r}")
-    first, last, suffix, _ = found.groups()
+    first, last, suffix, _ = match.groups()
     if suffix:
         return max(0, size - int(suffix)), size
     return min(int(first), size), min(int(last) + 1, size) if last else size

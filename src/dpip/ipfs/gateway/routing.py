@@ -108,17 +108,17 @@ class DelegatedRouter:
 
     def _providers(self, request: Request, cid: CID) -> Response:
         """Return this node if it has a block, otherwise an empty list."""
-        found: list[dict[str, Any]] = []
+        providers: list[dict[str, Any]] = []
         if (peer := self.peer()) and (inline(cid) is not None or self.store.has(cid)):
-            found = [
+            providers = [
                 {"Schema": "peer", "ID": peer.id, "Addrs": peer.addresses, "Protocols": [PROTOCOL]}
             ]
-        age = 300 if found else 15
+        age = 300 if providers else 15
         headers = {"cache-control": f"public, max-age={age}"}
         if NDJSON in _header(request, "accept"):
-            lines = "".join(json.dumps(record) + "\n" for record in found)
+            lines = "".join(json.dumps(record) + "\n" for record in providers)
             return Response(lines, 200, headers, NDJSON)
-        return Response(json.dumps({"Providers": found}), 200, headers, "application/json")
+        return Response(json.dumps({"Providers": providers}), 200, headers, "application/json")
 
     async def _ipns(self, request: Request, name: CID) -> Response:
         if request.method != "PUT":

@@ -37,18 +37,18 @@ async def serve(source: ContentSource, request: Request) -> Response:
     if request.method not in {"GET", "HEAD"}:
         status = 200 if request.method == "OPTIONS" else 405
         return Response(None, status, {"allow": "GET, HEAD, OPTIONS", **SHARED_HEADERS})
-    found = await asyncio.to_thread(answer, source, GatewayRequest.parse(request))
-    body, headers = found.body, found.headers | SHARED_HEADERS
-    if found.length is not None:
-        headers["content-length"] = str(found.length)
-    elif isinstance(body, bytes) and found.status != 304 and (body or request.method == "GET"):
+    answered = await asyncio.to_thread(answer, source, GatewayRequest.parse(request))
+    body, headers = answered.body, answered.headers | SHARED_HEADERS
+    if answered.length is not None:
+        headers["content-length"] = str(answered.length)
+    elif isinstance(body, bytes) and answered.status != 304 and (body or request.method == "GET"):
         headers["content-length"] = str(len(body))
     if request.method == "HEAD":
-        response = Response(None, int(found.status))
+        response = Response(None, int(answered.status))
     elif isinstance(body, bytes):
-        response = Response(body, int(found.status))
+        response = Response(body, int(answered.status))
     else:
-        response = _ContentStream(_made_ahead(body), int(found.status))
+        response = _ContentStream(_made_ahead(body), int(answered.status))
     # Starlette would refuse file names that are not Latin-1.
     response.raw_headers = [
         (name.encode(), value.encode("utf-8", "surrogateescape")) for name, value in headers.items()

@@ -68,10 +68,10 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     if resolved is None:
         proof = b"".join(car.write([EMPTY_ROOT], read))
         return GatewayResponse(HTTPStatus.OK, headers, proof)
-    found = car.select(
+    blocks = car.select(
         source.store, resolved, options.scope, options.byte_range, duplicates=options.duplicates
     )
-    return GatewayResponse(HTTPStatus.OK, headers, joined(car.write([resolved.cid], found)))
+    return GatewayResponse(HTTPStatus.OK, headers, joined(car.write([resolved.cid], blocks)))
 
 
 def record(source: ContentSource, request: GatewayRequest, path: ContentPath) -> GatewayResponse:
@@ -86,16 +86,16 @@ def record(source: ContentSource, request: GatewayRequest, path: ContentPath) ->
     now = source.clock()
     valid_at = None if request.query.get("expired") == "true" else now
     try:
-        found = ipns.verify(source.records.get(name).raw, name, valid_at)
+        verified = ipns.verify(source.records.get(name).raw, name, valid_at)
     except IpfsError as error:
         raise Unresolvable(f"no valid IPNS record: {error}") from None
-    age = max(0, min(found.ttl, found.expires - now)) // ipns.SECOND
+    age = max(0, min(verified.ttl, verified.expires - now)) // ipns.SECOND
     headers = {
-        "etag": f'"{hashlib.blake2b(found.raw, digest_size=8).hexdigest()}"',
+        "etag": f'"{hashlib.blake2b(verified.raw, digest_size=8).hexdigest()}"',
         "cache-control": f"public, max-age={age}",
     }
     headers |= _download_headers(request, IPNS_RECORD, f"{path.root}.ipns-record")
-    return not_modified(request, headers) or GatewayResponse(HTTPStatus.OK, headers, found.raw)
+    return not_modified(request, headers) or GatewayResponse(HTTPStatus.OK, headers, verified.raw)
 
 
 def _download_headers(request: GatewayRequest, media_type: str, name: str) -> dict[str, str]:

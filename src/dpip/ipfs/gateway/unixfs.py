@@ -78,14 +78,14 @@ def _resolved(
 
 def _content_type(name: str) -> str:
     """Return the media type for a file name. Content is never examined."""
-    found, encoding = _MEDIA_TYPES.guess_type(name.rpartition("/")[2], strict=True)
+    media_type, encoding = _MEDIA_TYPES.guess_type(name.rpartition("/")[2], strict=True)
     if encoding is not None:
         return f"application/{'gzip' if encoding == 'gzip' else 'x-' + encoding}"
-    if found is None:
+    if media_type is None:
         return "application/octet-stream"
     # HTML declares its own encoding.
-    is_text = found.startswith("text/") and found != "text/html"
-    return f"{found}; charset=utf-8" if is_text else found
+    is_text = media_type.startswith("text/") and media_type != "text/html"
+    return f"{media_type}; charset=utf-8" if is_text else media_type
 
 
 def _body(store: Blockstore, cid: CID, start: int, stop: int) -> bytes | Iterator[bytes]:

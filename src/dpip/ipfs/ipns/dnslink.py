@@ -70,8 +70,8 @@ class DnsLinks:
                 name, slash, rest = link.value.removeprefix("/ipns/").partition("/")
                 if not is_domain(name):
                     return link
-                found = self._lookup(name)
-                link = DnsLink(found.value + slash + rest, min(link.ttl, found.ttl))
+                target = self._lookup(name)
+                link = DnsLink(target.value + slash + rest, min(link.ttl, target.ttl))
         finally:
             self._slots.release()
         raise InvalidPath(f"{domain} starts a chain of more than {MAX_CHAIN} DNSLink records")

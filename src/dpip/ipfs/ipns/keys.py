@@ -79,9 +79,9 @@ class PrivateKey:
         Args:
             data: The binary message, which must hold an Ed25519 key.
         """
-        found = _key_data(data, 64)
-        key = cls.from_seed(found[:32])
-        if key.public != found[32:]:
+        key_bytes = _key_data(data, 64)
+        key = cls.from_seed(key_bytes[:32])
+        if key.public != key_bytes[32:]:
             raise InvalidKey("the public key does not match the private key")
         return key
 
@@ -137,10 +137,10 @@ def parse_name(text: str) -> CID:
     name = text.removeprefix("/ipns/")
     if name.startswith(("1", "Qm")):
         return CID.from_bytes(CID.v1(LIBP2P_KEY, decode_base58(name)).raw)
-    found = CID.parse(name)
-    if found.codec != LIBP2P_KEY:
-        raise InvalidCid(f"{text} is a {found.codec_name} CID, not an IPNS name")
-    return found
+    cid = CID.parse(name)
+    if cid.codec != LIBP2P_KEY:
+        raise InvalidCid(f"{text} is a {cid.codec_name} CID, not an IPNS name")
+    return cid
 
 
 def peer_id(name: CID) -> str:

@@ -42,7 +42,7 @@ class DiskRecords:
         Args:
             name: The IPNS name, as `parse_name` returns it.
         """
-        record = records.best(self._found(name).values())
+        record = records.best(self._records_by_place(name).values())
         if record is None:
             raise NotFound(f"no IPNS record for {name.encode('k')}")
         return record
@@ -62,10 +62,10 @@ class DiskRecords:
         self._directory.mkdir(parents=True, exist_ok=True)
         own, visiting = self._paths(name)
         with FileLock(self._directory / ".lock"):
-            found = self._found(name)
-            best = records.best([*found.values(), record]) or record
-            place = visiting if guest and own not in found else own
-            if place not in found or found[place].raw != best.raw:
+            by_place = self._records_by_place(name)
+            best = records.best([*by_place.values(), record]) or record
+            place = visiting if guest and own not in by_place else own
+            if place not in by_place or by_place[place].raw != best.raw:
                 write_atomically(place, best.raw)
             if place == own:
                 visiting.unlink(missing_ok=True)
@@ -78,12 +78,12 @@ class DiskRecords:
         file = f"{name.encode('k')}.ipns-record"
         return self._directory / file, self._guests / file
 
-    def _found(self, name: CID) -> dict[Path, records.Record]:
-        found = {}
+    def _records_by_place(self, name: CID) -> dict[Path, records.Record]:
+        by_place = {}
         for path in self._paths(name):
             with contextlib.suppress(FileNotFoundError, InvalidRecord):
-                found[path] = records.verify(path.read_bytes(), name)
-        return found
+                by_place[path] = records.verify(path.read_bytes(), name)
+        return by_place
 
     def _remove_old_guests(self, newest: Path) -> None:
         """Delete the oldest guest records if there are too many."""

@@ -115,7 +115,9 @@ def best(records: Iterable[Record]) -> Record | None:
     Args:
         records: Records of one name. If there are none, the result is None.
     """
-    return max(records, key=lambda found: (found.sequence, found.expires, found.raw), default=None)
+    return max(
+        records, key=lambda record: (record.sequence, record.expires, record.raw), default=None
+    )
 
 
 def next_sequence(known: int, now: int) -> int:

@@ -108,9 +108,9 @@ class _Rebuild:
 
         self._get = counted
         self._members: dict[str, CID] = {}
-        for path, found in content.walk(counted, parts[recipe.MEMBERS]):
+        for path, member in content.walk(counted, parts[recipe.MEMBERS]):
             self._budget.spend(len(path) + COST_OF_MEMBER)
-            self._members[path] = found
+            self._members[path] = member
         self._rows = plan.decode(self._gather(content.read(counted, parts[recipe.PLAN])))
         self._times, self._at = self._gather(content.read(counted, parts[recipe.TIMES])), 0
 

@@ -174,11 +174,11 @@ class _Import:
         key = hashlib.sha256(digests).digest()[:16]
         if known := self._proved.get(key):
             return known
-        found = self._search.find(data, stream, kind)
-        if found is None:
+        encoder = self._search.find(data, stream, kind)
+        if encoder is None:
             return ""
-        self._proved[key] = found.name
-        return found.name
+        self._proved[key] = encoder.name
+        return encoder.name
 
     def _number(self, encoder: str) -> int:
         if not encoder:

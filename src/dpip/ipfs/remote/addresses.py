@@ -36,14 +36,14 @@ def parse_address(text: str) -> Address:
     Args:
         text: As a user gives it, with or without a path, such as "ipns://example.org/simple".
     """
-    if found := _NATIVE.fullmatch(text):
-        return Address(found[1] or found[2], found[3], found[4].strip("/"))
-    if found := _SUBDOMAIN_GATEWAY.fullmatch(text):
+    if match := _NATIVE.fullmatch(text):
+        return Address(match[1] or match[2], match[3], match[4].strip("/"))
+    if match := _SUBDOMAIN_GATEWAY.fullmatch(text):
         # A domain name is written as one label: "." as "-", and "-" as "--".
-        target = "-".join(part.replace("-", ".") for part in found[2].split("--"))
-        return Address(found[3], target, found[5].strip("/"), found[1] + found[4])
-    if found := _PATH_GATEWAY.fullmatch(text):
-        return Address(found[2], found[3], found[4].strip("/"), found[1])
+        target = "-".join(part.replace("-", ".") for part in match[2].split("--"))
+        return Address(match[3], target, match[5].strip("/"), match[1] + match[4])
+    if match := _PATH_GATEWAY.fullmatch(text):
+        return Address(match[2], match[3], match[4].strip("/"), match[1])
     if "://" in text:
         raise InvalidPath(f"{text[:200]!r} is not an IPFS address")
     target, _, path = text.partition("/")
@@ -68,10 +68,10 @@ def server_url(text: str) -> str:
             or "/tls/http".
     """
     url = text
-    if found := _MULTIADDR.fullmatch(text):
-        scheme = "http" if found[4] in {None, "/http"} else "https"
-        host = f"[{found[2]}]" if found[1] == "ip6" else found[2]
-        url = f"{scheme}://{host}:{found[3]}"
+    if match := _MULTIADDR.fullmatch(text):
+        scheme = "http" if match[4] in {None, "/http"} else "https"
+        host = f"[{match[2]}]" if match[1] == "ip6" else match[2]
+        url = f"{scheme}://{host}:{match[3]}"
     try:
         parts = urlsplit(url)
         if parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0:

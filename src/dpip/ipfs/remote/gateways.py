@@ -235,13 +235,13 @@ class GatewayBlockstore(Blockstore):
         Args:
             name: An IPNS name as a string, such as "k51…".
         """
-        found = []
+        records = []
         # All are asked, because the first to answer may have an old record. The list starts all
         # requests before the loop waits for one.
         for answer in [in_thread(partial(remote.records, name)) for remote in self._remotes]:
             with contextlib.suppress(IpfsError):
-                found += answer.result()
-        return found
+                records += answer.result()
+        return records
 
     def _first(self, ask: Callable[[Remote], T]) -> T:
         """Return the first good answer. The next gateway is asked when one is slow or fails."""

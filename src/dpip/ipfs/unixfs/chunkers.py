@@ -137,10 +137,10 @@ def chunker(text: str) -> Chunker:
         numbers = [number.rpartition(":")[2] for number in numbers]
     if not all(number.isascii() and number.isdigit() and len(number) < 9 for number in numbers):
         raise InvalidArgument(f"invalid chunker {text!r}: sizes must be numbers of bytes")
-    found = _named(name, [int(number) for number in numbers])
-    if found is None:
+    chosen = _named(name, [int(number) for number in numbers])
+    if chosen is None:
         raise InvalidArgument(f"unknown chunker {text!r}, or its sizes are out of range")
-    return found
+    return chosen
 
 
 def _named(name: str, sizes: list[int]) -> Chunker | None:

@@ -64,10 +64,10 @@ def content(store: Blockstore, extent: Extent) -> bytes:
     if extent.data is not None:
         return extent.data
     block = dag.get(store, extent.cid)
-    found = block[extent.offset : extent.offset + extent.length]
-    if len(found) != extent.length:
+    data = block[extent.offset : extent.offset + extent.length]
+    if len(data) != extent.length:
         raise InvalidBlock(f"{extent.cid} is shorter than its parent node says")
-    return found
+    return data
 
 
 def extents(

@@ -80,8 +80,8 @@ def lookup(load: Load, entry: nodes.UnixfsEntry, name: str) -> tuple[Link | None
         slot = f"{hashed >> HASH_BITS - used & fanout - 1:0{digits(fanout)}X}"
         link = next((ln for ln in entry.links if ln.name.startswith(slot)), None)
         if link is None or len(link.name) > len(slot):
-            found = link is not None and link.name[len(slot) :] == name
-            return (Link(link.cid, name, link.tsize) if link and found else None), through
+            is_match = link is not None and link.name[len(slot) :] == name
+            return (Link(link.cid, name, link.tsize) if link and is_match else None), through
         through.append(link.cid)
         entry = load(link.cid)
 

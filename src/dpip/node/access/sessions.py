@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 async def answer_proof(owner: Owner, request: Request) -> Response:
     """`GET /proof?NONCE`: prove to a command that this is its node (`base/http/node_proof.py`)."""
     nonce, pid = request["query_string"].decode("latin-1"), os.getpid()
-    found = proof(owner.token(), nonce, pid, request["client"] or (), request["server"] or ())
-    return Response(None, 204, {PROOF: f"{pid} {found}"})
+    signature = proof(owner.token(), nonce, pid, request["client"] or (), request["server"] or ())
+    return Response(None, 204, {PROOF: f"{pid} {signature}"})
 
 
 async def open_page(owner: Owner, request: Request) -> Response:

@@ -61,14 +61,14 @@ async def _arguments(operation: Callable[..., Any], request: Request) -> Any:
     query = request["query_string"].decode("latin-1")
     signature = inspect.signature(operation)
     try:
-        found = dict(parse_qsl(query, keep_blank_values=True, errors="surrogateescape"))
-        found |= json.loads(body or "{}")
+        arguments = dict(parse_qsl(query, keep_blank_values=True, errors="surrogateescape"))
+        arguments |= json.loads(body or "{}")
         if "client" in signature.parameters:
-            found["client"] = client_address(request)
-        signature.bind(**found)
+            arguments["client"] = client_address(request)
+        signature.bind(**arguments)
     except (TypeError, ValueError) as error:
         raise UsageError(f"invalid arguments for {request['path']}: {error}") from None
-    return found
+    return arguments
 
 
 async def _lines(reports: AsyncGenerator[Any]) -> AsyncGenerator[bytes]:

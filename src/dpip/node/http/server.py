@@ -82,10 +82,10 @@ async def _listen(host: str, port: int) -> list[socket.socket]:
     listeners: list[socket.socket] = []
     failure: OSError | None = None
     try:
-        found = await loop.getaddrinfo(
+        address_infos = await loop.getaddrinfo(
             host or None, 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
-        for family, address in dict.fromkeys((entry[0], entry[4]) for entry in found):
+        for family, address in dict.fromkeys((entry[0], entry[4]) for entry in address_infos):
             free = listeners[0].getsockname()[1] if listeners else port
             place = (address[0], free, *address[2:])
             try:

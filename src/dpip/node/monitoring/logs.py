@@ -84,7 +84,7 @@ class _Formatter(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the library's name
         line = super().formatMessage(record)
-        return _CONTROL.sub(lambda found: found.group().encode("unicode_escape").decode(), line)
+        return _CONTROL.sub(lambda match: match.group().encode("unicode_escape").decode(), line)
 
 
 @contextlib.contextmanager

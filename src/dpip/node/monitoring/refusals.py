@@ -67,10 +67,10 @@ class PackageRequest:
     @property
     def page_of(self) -> str | None:
         """The project of the requested page; None for files."""
-        found = (
+        match = (
             None if self.file_of else _PAGE_ON_HOST.fullmatch(self.path) or _PAGE.search(self.path)
         )
-        return None if found is None else normalize(found[1])
+        return None if match is None else normalize(match[1])
 
 
 class RecentRequests:
@@ -103,16 +103,16 @@ class RecentRequests:
 
 def refused(requests: Sequence[PackageRequest]) -> list[Refusal]:
     """Return the refusals among requests, the most serious first."""
-    found = [
+    refusals = [
         Refusal(request.page_of or request.file_of or "", *request.error)
         for request in requests
         if request.error is not None
     ]
     # With several indexes, it is enough that one of them has a project.
     read = {request.page_of for request in requests if request.error is None}
-    found = [r for r in found if r.error != ProjectNotFound.slug or r.project not in read]
+    refusals = [r for r in refusals if r.error != ProjectNotFound.slug or r.project not in read]
     # Tools also ask for projects and metadata that need not exist.
-    return sorted(found, key=lambda refusal: refusal.error in UNKNOWN)
+    return sorted(refusals, key=lambda refusal: refusal.error in UNKNOWN)
 
 
 def unsuitable(requests: Iterable[PackageRequest]) -> list[str]:

@@ -42,5 +42,5 @@ async def answer_health(core: NodeCore, services: Sequence[Service], request: Re
 
 async def answer_ready(core: NodeCore, request: Request) -> Response:
     """Answer 200 if the node is ready, else 503 with its problems."""
-    found = await core.readiness.describe(detailed=is_owner(core.owner, request))
-    return uncached_json(found, 200 if found["status"] == "ok" else 503)
+    readiness = await core.readiness.describe(detailed=is_owner(core.owner, request))
+    return uncached_json(readiness, 200 if readiness["status"] == "ok" else 503)

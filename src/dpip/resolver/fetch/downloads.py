@@ -129,10 +129,10 @@ class Downloads:
         path = local_path(url)
         if not path.is_file():
             raise Unreachable(f"{path}: no such file", permanent=True)
-        found = hash_of(path)
-        if digest is not None and found != digest:
-            raise HashMismatch(f"{path}: sha256 is {found}, not {digest}")
-        return path, found
+        actual = hash_of(path)
+        if digest is not None and actual != digest:
+            raise HashMismatch(f"{path}: sha256 is {actual}, not {digest}")
+        return path, actual
 
 
 def _check_name(filename: str) -> None:
@@ -162,14 +162,14 @@ def fetch(
         if digest is None and resumed:
             # Without a hash we cannot verify that the partial file belongs to this URL.
             os.truncate(part, 0)
-        found = _download(transport, url, part, progress)
-        if digest is not None and found != digest and resumed:
+        actual = _download(transport, url, part, progress)
+        if digest is not None and actual != digest and resumed:
             # The partial file may have belonged to another URL.
             discard(part)
-            found = _download(transport, url, part, progress)
-        if digest is not None and found != digest:
+            actual = _download(transport, url, part, progress)
+        if digest is not None and actual != digest:
             discard(part)
-            raise HashMismatch(f"{without_credentials(url)}: sha256 is {found}, not {digest}")
+            raise HashMismatch(f"{without_credentials(url)}: sha256 is {actual}, not {digest}")
         replace(part, target)
 
 
@@ -236,9 +236,9 @@ def check_hashes(path: Path, hashes: Mapping[str, str], where: str) -> None:
     """Raise HashMismatch unless all hashes match. They are given by the name of their algorithm."""
     for name, expected in hashes.items():
         with path.open("rb") as file:
-            found = file_digest(file, name).hexdigest()
-        if found != expected.lower():
-            raise HashMismatch(f"{where}: {name} is {found}, not {expected}")
+            actual = file_digest(file, name).hexdigest()
+        if actual != expected.lower():
+            raise HashMismatch(f"{where}: {name} is {actual}, not {expected}")
 
 
 def discard(path: Path) -> None:

@@ -96,8 +96,8 @@ def parse(body: bytes, content_type: str, name: str, url: str, index: str) -> Pa
     is_json = "json" in content_type.lower()
     if not is_json and body.lstrip()[:1] != b"<" and b"<a" not in body:
         raise BadAnswer(f"{url}: the project page is neither JSON nor HTML")
-    found, base = read_rows(body, url, is_json=is_json)
-    return group(found, name, base, index)
+    rows, base = read_rows(body, url, is_json=is_json)
+    return group(rows, name, base, index)
 
 
 def read_rows(body: bytes, url: str, *, is_json: bool) -> tuple[list[FileRow], str]:

@@ -152,14 +152,14 @@ class ProjectPages:
         # The proxy's page may differ from that of the index, so a run without it must not get it.
         key = f"proxy {url}"
         try:
-            found = self._request(index, name, key, self._cache.page(key))
+            page = self._request(index, name, key, self._cache.page(key))
         except NotOffline:
-            found = _ABSENT
-        is_absent = isinstance(found, CachedPage) and found.record == NOT_FOUND
+            page = _ABSENT
+        is_absent = isinstance(page, CachedPage) and page.record == NOT_FOUND
         if is_absent and self._config.offline and self._config.proxy is ProxyKind.CACHE:
             # An earlier run may have read the index without the proxy.
-            return self._cache.page(url) or found
-        return found
+            return self._cache.page(url) or page
+        return page
 
     def _request(
         self, index: str, name: str, key: str, cached: CachedPage | None

@@ -83,10 +83,10 @@ def _comment(pin: Pin, limits: set[str]) -> str:
 
 def _option(origin: str, option: str) -> str:
     """Return the option that names a file, from an origin such as "FILE, line 3"; else ""."""
-    found = re.fullmatch(r"(.+?), (?:line \d+|dependencies)(?:, group (.+))?", origin)
-    if found is None:
+    match = re.fullmatch(r"(.+?), (?:line \d+|dependencies)(?:, group (.+))?", origin)
+    if match is None:
         return ""
-    return f"--group {found[1]}:{found[2]}" if found[2] else f"{option} {found[1]}"
+    return f"--group {match[1]}:{match[2]}" if match[2] else f"{option} {match[1]}"
 
 
 def hashes_of(pin: Pin) -> list[str]:
@@ -129,11 +129,11 @@ def _package(pin: Pin, *, all_files: bool) -> dict[str, Any]:
 
 
 def _file(file: CandidateFile) -> dict[str, Any]:
-    found = {
+    fields = {
         "filename": file.filename,
         "url": file.url,
         "sha256": file.sha256,
         "size": file.size,
         "metadata_sha256": file.metadata_sha256,
     }
-    return {key: value for key, value in found.items() if value not in {None, ""}}
+    return {key: value for key, value in fields.items() if value not in {None, ""}}

@@ -56,10 +56,10 @@ def requirement_at(document: TomlDocument, keys: Keys) -> UserRequirement:
     """Return one requirement; pdm marks editable ones with `-e`. Raises BadProject."""
     line = document.get(str, *keys)
     try:
-        found = requirement_line.parse(line.removeprefix("-e "))
+        requirement = requirement_line.parse(line.removeprefix("-e "))
     except requirement_line.InvalidRequirement as error:
         raise document.error(keys, error.message) from None
-    return UserRequirement(found, document.origin(keys), editable=line.startswith("-e "))
+    return UserRequirement(requirement, document.origin(keys), editable=line.startswith("-e "))
 
 
 def is_static(document: TomlDocument) -> bool:
@@ -71,10 +71,10 @@ def is_static(document: TomlDocument) -> bool:
 
 def dependencies(document: TomlDocument) -> dict[str, list[UserRequirement]]:
     """Return the requirements in `[project]`: under "" the dependencies, then each extra."""
-    found = {"": listed(document, "project", "dependencies")}
+    by_extra = {"": listed(document, "project", "dependencies")}
     for extra in document.get(dict, "project", "optional-dependencies"):
-        found[normalize(extra)] = listed(document, "project", "optional-dependencies", extra)
-    return found
+        by_extra[normalize(extra)] = listed(document, "project", "optional-dependencies", extra)
+    return by_extra
 
 
 def with_extras(
@@ -84,7 +84,7 @@ def with_extras(
 
     An extra may name others by the project's `own` name: `all = ["app[web]"]`.
     """
-    found = []
+    requirements = []
     waiting = [(name, frozenset[str]()) for name in dict.fromkeys(("", *extras))]
     seen = set(waiting)
     for name, markers in waiting:  # grows meanwhile
@@ -93,14 +93,14 @@ def with_extras(
         for each in parts.get(name, ()):
             both = markers | {each.requirement.marker} - {""}
             if each.requirement.name != own:
-                found.append(under_markers(each, both))
+                requirements.append(under_markers(each, both))
                 continue
             for extra in each.requirement.extras:
                 # Where it is included already, a narrower condition adds nothing.
                 if not any(known == extra and under <= both for known, under in seen):
                     seen.add((extra, both))
                     waiting.append((extra, both))
-    return found, {name for name, _ in waiting if name}
+    return requirements, {name for name, _ in waiting if name}
 
 
 def under_markers(given: UserRequirement, markers: Iterable[str]) -> UserRequirement:
@@ -145,11 +145,11 @@ def group(document: TomlDocument, name: str) -> tuple[list[UserRequirement], set
         hint = f"its groups: {', '.join(names) or 'none'}"
         raise BadGroup(f"{document.name} has no group {name!r}", hint=hint)
     seen: set[str] = set()
-    found = [
+    requirements = [
         replace(each, origin=f"{each.origin}, group {name}")
         for each in _group(document, (normalize(name),), seen)
     ]
-    return found, seen
+    return requirements, seen
 
 
 def _group(
@@ -158,11 +158,11 @@ def _group(
     """Yield the requirements of the last group in a chain of includes."""
     name = chain[-1]
     seen.add(name)
-    found = listed(document, *_OLD_GROUP) if name == "dev" else []
+    requirements = listed(document, *_OLD_GROUP) if name == "dev" else []
     for key in (each for each in document.get(dict, _GROUPS) if normalize(each) == name):
         for at, item in document.items(object, _GROUPS, key):
             if not isinstance(item, dict):
-                found.append(requirement_at(document, at))
+                requirements.append(requirement_at(document, at))
                 continue
             included = normalize(document.get(str, *at, "include-group"))
             if included in chain:
@@ -170,8 +170,8 @@ def _group(
             if included not in group_names(document):
                 raise document.error(at, f"there is no group {included!r} to include", BadGroup)
             if included not in seen:
-                found += _group(document, (*chain, included), seen)
+                requirements += _group(document, (*chain, included), seen)
     limits = ("tool", "uv", _GROUPS)
     keys = [(*limits, each) for each in document.get(dict, *limits) if normalize(each) == name]
     markers = [python_marker(document.get(str, *each, "requires-python")) for each in keys]
-    return (under_markers(each, markers) for each in found)
+    return (under_markers(each, markers) for each in requirements)

@@ -248,10 +248,10 @@ class RequirementsReader(msgspec.Struct):
             try:
                 self._line(line, origin, constraints=constraints)
             except (UsageError, ValueError) as error:
-                found = _with_origin(error, origin)
+                located = _with_origin(error, origin)
                 if not self.keep_going:
-                    raise found from None
-                self.inputs.problems.append(found.message)
+                    raise located from None
+                self.inputs.problems.append(located.message)
         self._open.pop()
         return self.inputs
 
@@ -412,8 +412,8 @@ def _given(
         named = requirement_line.parse(egg)
         head = named.name + (head or f"[{','.join(named.extras)}]")
     has_name = head[:1].isalnum()
-    found = requirement_line.parse(f"{'' if has_name else 'x'}{head} ; {marker}")
-    wanted = Requirement(found.name if has_name else "", "", found.extras, found.marker, url)
+    parsed = requirement_line.parse(f"{'' if has_name else 'x'}{head} ; {marker}")
+    wanted = Requirement(parsed.name if has_name else "", "", parsed.extras, parsed.marker, url)
     written = _split(text, is_path=True)[1]
     if expand_variables(written, environ) != location:
         # A variable has more than the location in it, so it cannot stand in its place.

@@ -62,13 +62,13 @@ class TomlDocument:
             *keys: The keys of tables and positions in arrays that lead to the value, such as
                 `"tool", "uv", "index", 0`.
         """
-        found: Any = self.data
+        value: Any = self.data
         for key in keys:
             if isinstance(key, int):
-                found = found[key] if isinstance(found, list) and key < len(found) else None
+                value = value[key] if isinstance(value, list) and key < len(value) else None
             else:
-                found = found.get(key) if isinstance(found, dict) else None
-        return found
+                value = value.get(key) if isinstance(value, dict) else None
+        return value
 
     def get(self, kind: type[Value], *keys: str | int) -> Value:
         """Return a value, or an empty one if it is missing. Raises BadProject for another type.
@@ -77,12 +77,12 @@ class TomlDocument:
             kind: The expected type: str, bool, list or dict.
             *keys: The keys of tables and positions in arrays that lead to the value.
         """
-        found = self.find(*keys)
-        if found is None:
+        value = self.find(*keys)
+        if value is None:
             return kind()
-        if not isinstance(found, kind):
+        if not isinstance(value, kind):
             raise self.error(keys, f"{dotted(keys)} must be {_KINDS[kind]}")
-        return found
+        return value
 
     def items(self, kind: type[Value], *keys: str | int) -> Iterator[tuple[Keys, Value]]:
         """Yield the items of a list, each with its keys. Raises BadProject for another type.

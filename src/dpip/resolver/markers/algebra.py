@@ -252,8 +252,8 @@ def _versions(node: Comparison) -> Marker:
     if operator in {"in", "not in"}:
         # `python_version in "2.6 2.7"` is a test for a substring, but is meant as a list.
         listed = (Comparison(node.variable, "==", x) for x in literal.replace(",", " ").split())
-        found = any_of(map(_versions, listed))
-        return found if operator == "in" else not_(found)
+        marker = any_of(map(_versions, listed))
+        return marker if operator == "in" else not_(marker)
     if node.variable == "python_version":
         return _python_version(operator, literal)
     return _interval(node.variable, operator, literal)
@@ -330,11 +330,11 @@ def _possible() -> Marker:
     These are no synonyms, because several systems are "posix". Without this, a split could leave a
     part for Linux with `os_name == "nt"`, and fail to solve it.
     """
-    found: Marker = TRUE
+    possible: Marker = TRUE
     for system, family in (("win32", "nt"), ("linux", "posix"), ("darwin", "posix")):
         implied = or_(from_text(f"sys_platform != {system!r}"), from_text(f"os_name == {family!r}"))
-        found = and_(found, implied)
-    return found
+        possible = and_(possible, implied)
+    return possible
 
 
 def python_bounds(marker: Marker) -> tuple[Cut | None, Cut | None]:

@@ -83,12 +83,12 @@ class Tags(msgspec.Struct, frozen=True):
 
 
 def _best(ranks: Mapping[Tag, int], tags: Iterable[Tag]) -> int | None:
-    found = None
+    best = None
     for tag in tags:
         rank = ranks.get(tag)
-        if rank is not None and (found is None or rank < found):
-            found = rank
-    return found
+        if rank is not None and (best is None or rank < best):
+            best = rank
+    return best
 
 
 class Target(msgspec.Struct, frozen=True):
@@ -192,7 +192,7 @@ def target(
     parts = [_from_tag(tag) for tag in tags or [_tag_of(str(platform))] if tag != ANY]
     # Several platforms have no common markers, so these are those of the first.
     variables |= parts[0][1] if parts else {}
-    return Target(variables, _tags(pairs, [each for found, _ in parts for each in found]))
+    return Target(variables, _tags(pairs, [each for platforms, _ in parts for each in platforms]))
 
 
 def matches_anywhere(marker: str, extra: str = "") -> bool:
@@ -244,8 +244,8 @@ def _pairs(
         own = tags.cpython_tags(version, abis or [usual], [ANY])
     else:
         own = tags.generic_tags(interpreter, abis or ["none"], [ANY])
-    found = [*own, *tags.compatible_tags(version, interpreter, [ANY])]
-    return [(tag.interpreter, tag.abi) for tag in found]
+    supported = [*own, *tags.compatible_tags(version, interpreter, [ANY])]
+    return [(tag.interpreter, tag.abi) for tag in supported]
 
 
 def _tag_of(name: str) -> str:
@@ -286,17 +286,17 @@ def _from_tag(tag: str) -> tuple[list[str], dict[str, str]]:
 
 def _glibc(minor: int, machine: str) -> list[str]:
     oldest = 5 if machine in {"x86_64", "i686"} else 17
-    found = []
+    platforms = []
     for each in range(minor, oldest - 1, -1):
-        found.append(f"manylinux_2_{each}_{machine}")
+        platforms.append(f"manylinux_2_{each}_{machine}")
         if each in _LEGACY:
-            found.append(f"{_LEGACY[each]}_{machine}")
-    return [*found, f"linux_{machine}"]
+            platforms.append(f"{_LEGACY[each]}_{machine}")
+    return [*platforms, f"linux_{machine}"]
 
 
 def _musl(minor: int, machine: str) -> list[str]:
-    found = [f"musllinux_1_{each}_{machine}" for each in range(minor, -1, -1)]
-    return [*found, f"linux_{machine}"]
+    platforms = [f"musllinux_1_{each}_{machine}" for each in range(minor, -1, -1)]
+    return [*platforms, f"linux_{machine}"]
 
 
 def _linux(machine: str) -> dict[str, str]:

@@ -110,15 +110,15 @@ class _Parser:
             raise InvalidMarker(f"marker {text[:60]!r}… is too long")
 
     def _tokens(self) -> list[tuple[str, str]]:
-        found, place, text = [], 0, self.text.rstrip()
+        tokens, place, text = [], 0, self.text.rstrip()
         while place < len(text):
             match = _TOKEN.match(text, place)
             if match is None:
                 raise self.error(text[place:].strip())
             kind = str(match.lastgroup)
-            found.append(("literal" if kind in {"double", "single"} else kind, match[kind]))
+            tokens.append(("literal" if kind in {"double", "single"} else kind, match[kind]))
             place = match.end()
-        return found
+        return tokens
 
     def error(self, near: str) -> InvalidMarker:
         return InvalidMarker(f"marker {self.text!r} is invalid near {near!r}")

@@ -80,12 +80,12 @@ def parse(data: bytes, where: str) -> CoreMetadata:
     )
 
 
-def check_identity(found: CoreMetadata, name: str, version: str, where: str) -> None:
+def check_identity(metadata: CoreMetadata, name: str, version: str, where: str) -> None:
     """Raise BadMetadata if the metadata belongs to another project or version."""
-    if normalize(found.name) != normalize(name):
-        raise BadMetadata(f"{where}: its metadata is for {found.name!r}, not for {name!r}")
-    if found.version != version and not _same_version(found.version, version):
-        raise BadMetadata(f"{where}: its metadata has version {found.version}, not {version}")
+    if normalize(metadata.name) != normalize(name):
+        raise BadMetadata(f"{where}: its metadata is for {metadata.name!r}, not for {name!r}")
+    if metadata.version != version and not _same_version(metadata.version, version):
+        raise BadMetadata(f"{where}: its metadata has version {metadata.version}, not {version}")
 
 
 def _same_version(a: str, b: str) -> bool:
@@ -99,21 +99,21 @@ def _fields(data: bytes) -> defaultdict[str, list[str]]:
     """Return the values of the known fields by lower-case name, with continuation lines joined."""
     # The headers end at the first blank line.
     head = data.partition(b"\n\n")[0].partition(b"\r\n\r\n")[0].decode("utf-8", "replace")
-    found = defaultdict(list)
+    fields = defaultdict(list)
     for name, value in _FIELD.findall(re.sub(r"\n[ \t]+", " ", "\n".join(head.splitlines()))):
-        found[name.lower()].append(value.strip())
-    return found
+        fields[name.lower()].append(value.strip())
+    return fields
 
 
-def render(found: CoreMetadata) -> bytes:
+def render(metadata: CoreMetadata) -> bytes:
     """Return core metadata as text, with fields in a fixed order."""
     lines = [
-        f"Metadata-Version: {found.metadata_version}",
-        f"Name: {found.name}",
-        f"Version: {found.version}",
+        f"Metadata-Version: {metadata.metadata_version}",
+        f"Name: {metadata.name}",
+        f"Version: {metadata.version}",
     ]
-    if found.requires_python:
-        lines.append(f"Requires-Python: {found.requires_python}")
-    lines += [f"Provides-Extra: {extra}" for extra in found.provides_extra]
-    lines += [f"Requires-Dist: {line}" for line in found.requires_dist]
+    if metadata.requires_python:
+        lines.append(f"Requires-Python: {metadata.requires_python}")
+    lines += [f"Provides-Extra: {extra}" for extra in metadata.provides_extra]
+    lines += [f"Requires-Dist: {line}" for line in metadata.requires_dist]
     return ("\n".join(lines) + "\n").encode()

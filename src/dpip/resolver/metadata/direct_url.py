@@ -106,16 +106,20 @@ class DirectUrlReader:
             file = replace(file, sha256=digest, size=path.stat().st_size)
             if kind == "sdist":
                 return self._from_sdist(url, file, path, subdirectory)
-        found = self._metadata.read(file)
-        return found if isinstance(found, UnavailableFact) else DirectReference(url, file, found)
+        dependencies = self._metadata.read(file)
+        return (
+            dependencies
+            if isinstance(dependencies, UnavailableFact)
+            else DirectReference(url, file, dependencies)
+        )
 
     def _from_sdist(
         self, url: str, file: CandidateFile, path: Path, subdirectory: str | None
     ) -> DirectReference:
         with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
             tree = unpack(path, Path(directory), file.filename)
-            found = self._of_tree(tree / (subdirectory or ""), file.filename)
-            return DirectReference(url, file, found)
+            dependencies = self._of_tree(tree / (subdirectory or ""), file.filename)
+            return DirectReference(url, file, dependencies)
 
     def _from_directory(self, url: str, path: Path) -> DirectReference:
         project = ProjectFolder(path / fragment(url).get("subdirectory", ""), ProjectFiles())
@@ -129,9 +133,9 @@ class DirectUrlReader:
             kept = [f"#{k}={v}" for k, v in fragment(url).items() if k == "subdirectory"]
             exact = f"git+{without_password(split_revision(url)[0])}@{commit}{''.join(kept)}"
             file = CandidateFile(commit, exact, "sdist")
-            found = self._of_project(url, file, project, without_credentials(url))
-        sources = (_in_repository(each, project, url) for each in found.sources)
-        return replace(found, sources=tuple(sources))
+            reference = self._of_project(url, file, project, without_credentials(url))
+        sources = (_in_repository(each, project, url) for each in reference.sources)
+        return replace(reference, sources=tuple(sources))
 
     def _of_tree(
         self, tree: Path, where: str, sources: Sequence[PackageSource] = ()
@@ -144,26 +148,28 @@ class DirectUrlReader:
     ) -> DirectReference:
         """Read a source tree, with the sources that it names for its own requirements."""
         named = self._named_sources(project)
-        found = self._of_tree(project.folder, where, named)
+        dependencies = self._of_tree(project.folder, where, named)
         sources: dict[PackageSource, None] = {}
         requires = []
-        for each in found.requires:
+        for each in dependencies.requires:
             own = sources_of(each.name, named)
             if each.url and not own:
-                source = PackageSource(each.name, f"required by {found.name}", url=each.url)
+                source = PackageSource(each.name, f"required by {dependencies.name}", url=each.url)
                 real = located(source, project.folder, _variables(project))
                 own = [real] if real.url != each.url else []
             sources |= dict.fromkeys(own)
             is_replaced = any(not source.marker for source in own)
             requires.append(replace(each, url="") if is_replaced else each)
-        return DirectReference(url, file, replace(found, requires=tuple(requires)), tuple(sources))
+        return DirectReference(
+            url, file, replace(dependencies, requires=tuple(requires)), tuple(sources)
+        )
 
     def _named_sources(self, project: ProjectFolder) -> list[PackageSource]:
         ignored = self._config.no_sources
         if ALL in ignored:
             return []
-        found = sources_of_project(project, _variables(project))
-        return [each for each in found if each.name not in {project.name, *ignored}]
+        sources = sources_of_project(project, _variables(project))
+        return [each for each in sources if each.name not in {project.name, *ignored}]
 
     def _checked_out(self, url: str, directory: Path) -> tuple[ProjectFolder, str]:
         if self._config.offline:
@@ -185,9 +191,9 @@ class DirectUrlReader:
     def _locked_commit(self, url: str) -> str | None:
         """Return the commit of this package, else of another from the same revision."""
         root, commits = url.partition("#")[0], self._config.commits
-        found = [commit for known, commit in commits if same_place(known, url)]
-        found += [x for known, x in commits if same_place(known.partition("#")[0], root)]
-        return next(iter(found), None)
+        matching = [commit for known, commit in commits if same_place(known, url)]
+        matching += [x for known, x in commits if same_place(known.partition("#")[0], root)]
+        return next(iter(matching), None)
 
     def wheel(self, url: str, target: Path) -> Path:
         """Build a wheel from a local directory or a repository into `target`."""

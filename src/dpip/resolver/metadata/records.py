@@ -62,9 +62,9 @@ def _parse_old(line: str, where: str, repaired: list[str]) -> Requirement:
     if parts is not None:
         name, extras, specifier, marker = parts.groups(default="")
         with suppress(InvalidRequirement):
-            found = parse(f"{name}{extras} {repair(specifier)}{marker}")
-            repaired.append(f"{line!r}, read as {str(found)!r}")
-            return found
+            requirement = parse(f"{name}{extras} {repair(specifier)}{marker}")
+            repaired.append(f"{line!r}, read as {str(requirement)!r}")
+            return requirement
     raise BadMetadata(f"{where}: {reason}")
 
 

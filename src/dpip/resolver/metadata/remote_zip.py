@@ -208,11 +208,11 @@ def host_of(url: str) -> str:
 
 def _partial(response: Response, limit: int) -> Part | None:
     """Return the content of a consistent 206 response, else None."""
-    found = _CONTENT_RANGE.fullmatch(response.headers.get("content-range", "").strip())
-    if response.status != 206 or found is None or _is_encoded(response.headers):
+    match = _CONTENT_RANGE.fullmatch(response.headers.get("content-range", "").strip())
+    if response.status != 206 or match is None or _is_encoded(response.headers):
         return None
-    first, last = int(found[1]), int(found[2])
-    total = None if found[3] == "*" else int(found[3])
+    first, last = int(match[1]), int(match[2])
+    total = None if match[3] == "*" else int(match[3])
     if not 0 < last - first + 1 <= limit or (total is not None and last >= total):
         return None
     try:

@@ -107,13 +107,13 @@ def released_metadata(path: Path, filename: str) -> bytes:
         return static
     with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
         tree = unpack(path, Path(directory), filename)
-        found = core_metadata.parse(read_tree(tree).get("PKG-INFO", b""), filename)
-        lines = list(found.requires_dist)
+        metadata = core_metadata.parse(read_tree(tree).get("PKG-INFO", b""), filename)
+        lines = list(metadata.requires_dist)
         for listed in (*tree.glob(REQUIRES), *tree.glob(f"*/{REQUIRES}")):
             with listed.open("rb") as file:
                 text = file.read(core_metadata.MAX_SIZE).decode("utf-8", "replace")
             lines += _released_requires(text)
-    return core_metadata.render(replace(found, requires_dist=tuple(lines)))
+    return core_metadata.render(replace(metadata, requires_dist=tuple(lines)))
 
 
 def _released_requires(text: str) -> Iterator[str]:
@@ -190,11 +190,11 @@ def _static(files: Mapping[str, bytes], where: str) -> bytes | None:
     """Return the static METADATA in the files of a source tree, or None."""
     pyproject, text = _pyproject(files, where), files.get("PKG-INFO", b"")
     try:
-        found = core_metadata.parse(text, where)
+        metadata = core_metadata.parse(text, where)
     except BadMetadata:
         return static_project(pyproject, None)
     # The version in PKG-INFO is final even if it is dynamic in pyproject.toml.
-    return text if found.is_static else static_project(pyproject, found.version)
+    return text if metadata.is_static else static_project(pyproject, metadata.version)
 
 
 def static_project(pyproject: dict[str, Any], known_version: str | None) -> bytes | None:
@@ -205,7 +205,7 @@ def static_project(pyproject: dict[str, Any], known_version: str | None) -> byte
     name, version = project.get("name"), project.get("version") or known_version
     if not isinstance(name, str) or not isinstance(version, str):
         return None
-    found = CoreMetadata(
+    metadata = CoreMetadata(
         metadata_version="2.2",
         name=name,
         version=version,
@@ -213,7 +213,7 @@ def static_project(pyproject: dict[str, Any], known_version: str | None) -> byte
         requires_python=project.get("requires-python"),
         provides_extra=tuple(project.get("optional-dependencies", {})),
     )
-    return core_metadata.render(found)
+    return core_metadata.render(metadata)
 
 
 def _requires(project: dict[str, Any]) -> list[str]:

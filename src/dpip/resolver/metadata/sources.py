@@ -106,10 +106,10 @@ class MetadataReader:
         known = self.cached(file)
         if known is not None:
             return known
-        found = self._read(file)
-        if isinstance(found, Dependencies) and (key := self._cache_key(file)):
-            self._cache.put_metadata(key, msgspec.msgpack.encode(found))
-        return found
+        dependencies = self._read(file)
+        if isinstance(dependencies, Dependencies) and (key := self._cache_key(file)):
+            self._cache.put_metadata(key, msgspec.msgpack.encode(dependencies))
+        return dependencies
 
     def _read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Read without the cache, and turn errors into the causes above. Raises Unreachable."""
@@ -198,16 +198,16 @@ class MetadataReader:
 
 def identified(text: bytes, file: CandidateFile) -> CoreMetadata:
     """Parse METADATA. Raises BadMetadata if it belongs to another project or version."""
-    found = core_metadata.parse(text, file.filename)
+    metadata = core_metadata.parse(text, file.filename)
     wheel = wheel_name(file.filename)
     # The name of an old source archive, such as a-b-1.0-2.tar.gz, does not show where the project
     # ends. So the name is taken from the metadata, and the file name must begin with it.
-    name = wheel.name if wheel else normalize(found.name)
+    name = wheel.name if wheel else normalize(metadata.name)
     claimed = file_version(file.filename, name)
     if claimed is None:
-        raise BadMetadata(f"{file.filename}: its metadata is for {found.name!r}")
-    core_metadata.check_identity(found, name, str(claimed), file.filename)
-    return found
+        raise BadMetadata(f"{file.filename}: its metadata is for {metadata.name!r}")
+    core_metadata.check_identity(metadata, name, str(claimed), file.filename)
+    return metadata
 
 
 def is_readable(url: str) -> bool:

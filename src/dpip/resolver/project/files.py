@@ -80,11 +80,11 @@ class ProjectFiles:
             real = os.path.realpath(path_of(location) if location.startswith("file:") else location)
             if self._inside and not Path(real).is_relative_to(self._inside):
                 raise UsageError(f"{location} is not read: it is outside of {self._inside}")
-            found = self.text(location)
-            size += len(found) + INCLUDE_COST
+            content = self.text(location)
+            size += len(content) + INCLUDE_COST
             if size > MAX_SIZE:
                 raise UsageError("too many files are included")
-            return found
+            return content
 
         return text
 

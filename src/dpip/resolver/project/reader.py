@@ -184,9 +184,9 @@ class ProjectReader:
             hint = f"its extras: {', '.join(known) or 'none'}"
             raise BadProject(f"{path} has no extra {min(unknown)!r}", hint=hint)
         # An extra may include others, as `all = ["app[web]"]` does. Their sources apply too.
-        found, included = pyproject.with_extras(parts, extras, name)
+        requirements, included = pyproject.with_extras(parts, extras, name)
         used.extras |= included
-        used.requirements += found
+        used.requirements += requirements
         self._limit_python(path, project.document.get(str, "project", "requires-python"))
 
     def add_group(self, path: str, name: str) -> None:
@@ -198,10 +198,10 @@ class ProjectReader:
         """
         self._check_readable(path)
         project = ProjectFolder(Path(path).parent, self.files)
-        found, included = pyproject.group(project.document, name)
+        requirements, included = pyproject.group(project.document, name)
         used = self._use(project)
         used.groups |= included
-        used.requirements += found
+        used.requirements += requirements
 
     def add_script(self, path: str) -> None:
         """Add the requirements in the inline metadata of a script.
@@ -246,8 +246,8 @@ class ProjectReader:
         inputs = self.inputs
         for used in self._projects.values():
             project = used.project
-            found = sources_of_project(project, self._environ, used.groups)
-            sources = self._unless_ignored(for_extras(found, used.extras))
+            project_sources = sources_of_project(project, self._environ, used.groups)
+            sources = self._unless_ignored(for_extras(project_sources, used.extras))
             names = {each.requirement.name for each in used.requirements}
             if project.name in names and not sources_of(project.name, sources):
                 # A group that names the project itself does not mean a package of an index.
@@ -275,12 +275,14 @@ class ProjectReader:
         inputs.excluded.append(project.name)
         name, parts = dependencies_of(project)
         inputs.excluded.append(name)
-        found, included = pyproject.with_extras(parts, extras, name)
+        requirements, included = pyproject.with_extras(parts, extras, name)
         own = self._unless_ignored(for_extras(sources_of_project(project, self._environ), included))
         # The sources of a required folder apply to its own requirements only.
-        sources = [source for each in found for source in sources_of(each.requirement.name, own)]
+        sources = [
+            source for each in requirements for source in sources_of(each.requirement.name, own)
+        ]
         inputs.sources += (each for each in sources if each not in inputs.sources)
-        inputs.requirements += (self._located(each, project, sources) for each in found)
+        inputs.requirements += (self._located(each, project, sources) for each in requirements)
 
     def _located(
         self, given: UserRequirement, project: ProjectFolder, sources: Iterable[PackageSource]

@@ -226,13 +226,13 @@ class _Settings(msgspec.Struct):
 
     def requirements(self, keys: Keys) -> list[UserRequirement]:
         """Return a list of requirements. Tables, which are for one dependent, give a warning."""
-        found = []
+        requirements = []
         for at, item in self.document.items(object, *keys):
             if isinstance(item, dict):
                 self.warn(at)
             else:
-                found.append(pyproject.requirement_at(self.document, at))
-        return found
+                requirements.append(pyproject.requirement_at(self.document, at))
+        return requirements
 
     def markers(self, keys: Keys) -> list[str]:
         value = self.document.find(*keys)

@@ -46,13 +46,13 @@ def read_setuptools(project: ProjectFolder) -> tuple[str, dict[str, list[UserReq
     if not backend.startswith("setuptools") or document.find("tool", "poetry") is not None:
         raise DynamicProject(f"{document.name} does not list the dependencies in [project]")
     name, parts = project.name, pyproject.dependencies(document)
-    found = {"pyproject.toml": ("", _in_pyproject(project))}
+    by_file = {"pyproject.toml": ("", _in_pyproject(project))}
     for filename, read in (("setup.cfg", _in_setup_cfg), ("setup.py", _in_setup_py)):
         if (project.folder / filename).exists():
-            found[filename] = read(project, project.folder / filename)
-    if len(found) == 1 and document.find("project") and not document.find(*_DYNAMIC):
+            by_file[filename] = read(project, project.folder / filename)
+    if len(by_file) == 1 and document.find("project") and not document.find(*_DYNAMIC):
         raise DynamicProject(f"{document.name} does not list the dependencies in [project]")
-    for filename, (own, lines) in found.items():
+    for filename, (own, lines) in by_file.items():
         name = name or normalize(own)
         for key, listed in lines.items():
             # setuptools writes a marker behind the name of an extra: "extra:marker".

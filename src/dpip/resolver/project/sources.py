@@ -56,17 +56,17 @@ def sources_of_project(
         groups: The normalized names of the dependency groups in use.
     """
     root = project.root
-    found: list[PackageSource] = []
+    sources: list[PackageSource] = []
     taken: set[str] = set()
     for owner in dict.fromkeys((project, root)):
         table = owner.document.get(dict, *_SOURCES)
         for name in table:
             if normalize(name) not in taken:
-                found += _uv_sources(owner, name, project, groups)
+                sources += _uv_sources(owner, name, project, groups)
         taken.update(map(normalize, table))
     origin = root.document.origin((*UV, "workspace")) if root.members else ""
     members = (_member(each, origin) for name, each in root.members.items() if name not in taken)
-    return [*found, *members, *_poetry_sources(project), *_pdm_sources(project.document, environ)]
+    return [*sources, *members, *_poetry_sources(project), *_pdm_sources(project.document, environ)]
 
 
 def local_source(source: PackageSource, folder: Path, path: str) -> PackageSource:
@@ -81,8 +81,8 @@ def local_source(source: PackageSource, folder: Path, path: str) -> PackageSourc
 def located(source: PackageSource, folder: Path, environ: Mapping[str, str]) -> PackageSource:
     """Return a source with its real URL: one of a project may be relative, or have variables."""
     location, mark, fragment = source.url.partition("#")
-    if found := _PROJECT_ROOT.fullmatch(location):
-        location = found[1]
+    if match := _PROJECT_ROOT.fullmatch(location):
+        location = match[1]
     elif re.match(r"[\w+.-]+:/|\$", location):
         return replace(source, url=expand_variables(source.url, environ), written=source.url)
     local = local_source(source, folder, unquote(location.removeprefix("file:")))
@@ -98,8 +98,8 @@ def _member(project: ProjectFolder, origin: str) -> PackageSource:
 
 def _entries(document: TomlDocument, *keys: str) -> Iterator[tuple[Keys, Any]]:
     """Yield a value, or each item if it is a list."""
-    found = document.find(*keys)
-    yield from document.items(object, *keys) if isinstance(found, list) else [(keys, found)]
+    value = document.find(*keys)
+    yield from document.items(object, *keys) if isinstance(value, list) else [(keys, value)]
 
 
 def _checked_marker(document: TomlDocument, keys: Keys, *markers: str) -> str:
@@ -141,8 +141,10 @@ def _uv_source(
         member = project.root.members.get(source.name) if entry[kind] is True else None
         if member is None:
             return replace(source, problem="the workspace has no such member")
-        found = _member(member, source.origin)
-        return replace(found, marker=source.marker, editable=entry.get("editable") is not False)
+        member_source = _member(member, source.origin)
+        return replace(
+            member_source, marker=source.marker, editable=entry.get("editable") is not False
+        )
     if kind == "index":
         declared = [*declared_indexes(project.document), *declared_indexes(project.root.document)]
         declared += declared_indexes(
@@ -196,15 +198,15 @@ def _poetry_sources(project: ProjectFolder) -> Iterator[PackageSource]:
     tables += [("group", name, "dependencies") for name in groups]  # type: ignore[misc]
     taken: set[str] = set()
     for table in tables:
-        found = [
+        sources = [
             source
             for name in document.get(dict, *_POETRY, *table)
             if normalize(name) not in taken
             for keys, entry in _entries(document, *_POETRY, *table, name)
             if isinstance(entry, dict) and (source := _poetry_source(project, name, keys))
         ]
-        taken.update(source.name for source in found)
-        yield from found
+        taken.update(source.name for source in sources)
+        yield from sources
 
 
 def _poetry_source(project: ProjectFolder, name: str, keys: Keys) -> PackageSource | None:

@@ -98,8 +98,8 @@ class ProjectFolder:
     @cached_property
     def members(self) -> dict[str, ProjectFolder]:
         """The projects of the workspace whose root this is, by name."""
-        found = (ProjectFolder(each, self.files, top=self.top) for each in self.member_folders)
-        return {member.name: member for member in found if member.name}
+        projects = (ProjectFolder(each, self.files, top=self.top) for each in self.member_folders)
+        return {member.name: member for member in projects if member.name}
 
     @property
     def uv_settings(self) -> tuple[TomlDocument, tuple[str, ...]]:

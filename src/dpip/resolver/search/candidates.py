@@ -97,16 +97,16 @@ class Candidates:
 
     def _pinned(self, given: tuple[UserRequirement, ...]) -> Versions:
         """Return the versions that the user names exactly, which may be yanked (PEP 592)."""
-        found = 0
+        pinned = 0
         for one in given:
             if one.requirement.url:
-                found |= self.matching(one.requirement)
+                pinned |= self.matching(one.requirement)
             # Clause by clause, because other bounds may stand beside the pin, as in pip:
             # `>=1,==1.2` pins 1.2, and so does `===1.2`. `==1.*` pins nothing.
             for clause in one.requirement.specifier.split(","):
                 if clause.startswith("==") and not clause.endswith("*"):
-                    found |= self.matching(replace(one.requirement, specifier=clause))
-        return found
+                    pinned |= self.matching(replace(one.requirement, specifier=clause))
+        return pinned
 
     def matching(self, requirement: Requirement) -> Versions:
         """Return the versions that match a requirement. An invalid specifier matches none."""
@@ -133,7 +133,7 @@ class Candidates:
     def files_for_others(self, number: int) -> tuple[CandidateFile, ...]:
         """Return the allowed files of a version that are for other environments."""
         compatible = self.installable(number)
-        found = []
+        files = []
         for file in self.listed_files(number):
             if file in compatible:
                 continue
@@ -141,8 +141,8 @@ class Candidates:
             # Like its tags, a file's Requires-Python only says that it is for somebody else, who
             # needs its hash in the lock file. A date or --no-binary excludes it for everybody.
             if reason is None or reason.obstacle == "python":
-                found.append(file)
-        return tuple(found)
+                files.append(file)
+        return tuple(files)
 
     def choose(self, allowed: Versions, read: ReadMetadata) -> Versions | UnusableVersions:
         """Return the version of `allowed` to try first, or the excluded versions with the reason.
@@ -169,7 +169,7 @@ class Candidates:
 
     def exclude_by_page(self, allowed: Versions) -> list[UnusableVersions]:
         """Return the reasons against all allowed versions, or [] if the page leaves one usable."""
-        found: dict[Unusable, Versions] = {}
+        by_reason: dict[Unusable, Versions] = {}
         for number in self.universe.members(allowed):
             reason = self.files(number)
             if not isinstance(reason, Unusable):
@@ -177,8 +177,8 @@ class Candidates:
             # The newer Pythons of a universal resolve can use it, once `choose` has split.
             if reason.obstacle == "python" and self.environment.python_forks(reason.detail):
                 return []
-            found[reason] = found.get(reason, 0) | 1 << number
-        return [UnusableVersions(versions, reason) for reason, versions in found.items()]
+            by_reason[reason] = by_reason.get(reason, 0) | 1 << number
+        return [UnusableVersions(versions, reason) for reason, versions in by_reason.items()]
 
     def _fork(self, parts: tuple[Environment, ...]) -> None:
         if parts:
@@ -244,11 +244,11 @@ class Candidates:
             return Unusable(self.name, "platform")
         failures: list[UnavailableFact] = []
         for file in files:
-            found = read(file)
-            if isinstance(found, Dependencies):
-                return self._accept(number, found, file)
-            failures.append(found)
-            if found.cause in {"invalid", "build-failed"}:
+            metadata = read(file)
+            if isinstance(metadata, Dependencies):
+                return self._accept(number, metadata, file)
+            failures.append(metadata)
+            if metadata.cause in {"invalid", "build-failed"}:
                 break  # Other files of the release have the same error.
         # The error of the best file is reported: the others were only tried in its place.
         reason = Unusable(self.name, "metadata", failures[0].detail or failures[0].cause)
@@ -271,10 +271,10 @@ class Candidates:
 
     def files(self, number: int) -> list[CandidateFile] | Unusable:
         """Return the files to read a version's metadata from, best first, or why there are none."""
-        found = self._usable.get(number)
-        if found is None:
-            found = self._usable[number] = self._select_files(number)
-        return found
+        files = self._usable.get(number)
+        if files is None:
+            files = self._usable[number] = self._select_files(number)
+        return files
 
     def _select_files(self, number: int) -> list[CandidateFile] | Unusable:
         kept, reasons = self._ranked(number)

@@ -53,22 +53,22 @@ def explain(
     `fetch` adds to `facts`, as for `run_search`. `is_late` returns whether time is up.
     """
     trial_facts = _TrialFacts(facts, is_late)
-    found: list[Explanation] = []
+    explanations: list[Explanation] = []
     conflict: tuple[ResolveRequest, Explanation] | None = request, explanation
-    while conflict is not None and len(found) < MAX_CONFLICTS:
+    while conflict is not None and len(explanations) < MAX_CONFLICTS:
         request, explanation = conflict
         tried = list(islice(changes(request, explanation.bounds, facts), MAX_TRIALS))
         outcomes = _try(tried, trial_facts, fetch)
         conflict = _independent(request, tried, outcomes)
         names = {bound.name for bound in explanation.bounds}
         hints = [*remarks(explanation.bounds, facts)]
-        hints += _hints(tried, outcomes, conflict and conflict[0], names, is_first=not found)
-        found.append(replace(explanation, hints=tuple(hints[:MAX_HINTS])))
+        hints += _hints(tried, outcomes, conflict and conflict[0], names, is_first=not explanations)
+        explanations.append(replace(explanation, hints=tuple(hints[:MAX_HINTS])))
         if conflict is None and not any(isinstance(each, Solution) for each in outcomes):
             rest = without_requirements(request, explanation.bounds)
             outcomes = _try(rest, trial_facts, fetch)
             conflict = _independent(request, rest, outcomes)
-    return replace(found[0], further=tuple(found[1:]))
+    return replace(explanations[0], further=tuple(explanations[1:]))
 
 
 def _try(

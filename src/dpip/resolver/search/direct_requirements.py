@@ -115,10 +115,10 @@ class _Walk:
         if name in self.overridden:
             return
         own = for_extras(sources_of(name, by.sources), self.extras[by.name]) if by else ()
-        found = self._active(name, list(own))
-        if not found and wanted.url:
-            found = [PackageSource(name, origin, url=wanted.url)]
-        for source in found or self._active(name, sources_of(name, self.request.sources)):
+        sources = self._active(name, list(own))
+        if not sources and wanted.url:
+            sources = [PackageSource(name, origin, url=wanted.url)]
+        for source in sources or self._active(name, sources_of(name, self.request.sources)):
             self.waiting.append((replace(source, name=name, written=_written(source, by)), ()))
 
     def _active(self, name: str, sources: list[PackageSource]) -> list[PackageSource]:

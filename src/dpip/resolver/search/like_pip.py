@@ -217,10 +217,10 @@ class PipSearch:
             pages.append(ProjectPage(name, (version,), [(locked,)]))
         else:
             keys = [page_key(name, source) for source in request.sources]
-            found = {key: self._facts.project(key) for key in keys}
-            if missing := tuple(key for key, page in found.items() if page is None):
+            by_key = {key: self._facts.project(key) for key in keys}
+            if missing := tuple(key for key, page in by_key.items() if page is None):
                 return missing
-            for page in found.values():
+            for page in by_key.values():
                 if isinstance(page, ProjectPage):
                     pages.append(page)
                 elif page is not None and page != NOT_ON_INDEX and page.cause != "not-found":
@@ -258,10 +258,12 @@ class PipSearch:
         if self._request.no_dependencies:
             return ()
         provided = [extra for extra in extras if extra in record.extras]
-        found = [each for each in record.requires if applies(each, self._request.markers, provided)]
-        if any(each.url for each in found):
+        requirements = [
+            each for each in record.requires if applies(each, self._request.markers, provided)
+        ]
+        if any(each.url for each in requirements):
             raise PipMayDiffer(f"{record.name} {record.version} requires a URL")
-        return tuple(found)
+        return tuple(requirements)
 
     # Settling
 

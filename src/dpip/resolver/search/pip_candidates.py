@@ -109,8 +109,8 @@ def _may_allow_prereleases(requirement: Requirement) -> bool:
 
 def _allows_prereleases(requirement: Requirement) -> bool:
     """`<2.0rc1` allows them in newer pips only."""
-    found = clauses(requirement.specifier)
-    return any(each.prereleases and each.operator not in {"<", ">"} for each in found)
+    specifiers = clauses(requirement.specifier)
+    return any(each.prereleases and each.operator not in {"<", ">"} for each in specifiers)
 
 
 class SeenRequirements(msgspec.Struct):
@@ -185,13 +185,13 @@ class PipCandidates:
     def possible(self, seen: SeenRequirements) -> list[CandidateFile]:
         """Return the files that pip takes for any combination of the requirements."""
         takes_prereleases = self._takes_prereleases(seen)
-        found = self._possible(seen, self._allowed(seen, prereleases=takes_prereleases))
+        files = self._possible(seen, self._allowed(seen, prereleases=takes_prereleases))
         if not takes_prereleases and any(map(_may_allow_prereleases, seen.all())):
             # Some combinations allow pre-releases and others do not. That must make no difference.
             with_prereleases = self._possible(seen, self._allowed(seen, prereleases=True))
-            if set(with_prereleases) != set(found):
+            if set(with_prereleases) != set(files):
                 raise PipMayDiffer(f"pip may or may not take a pre-release of {self._name}")
-        return found
+        return files
 
     def has_newer(self, seen: SeenRequirements, version: str) -> bool:
         """Return whether pip may find something to upgrade a version to."""

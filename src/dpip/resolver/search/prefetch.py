@@ -58,8 +58,10 @@ class _Prediction:
         if self.is_start:
             level = self._add(requires.requirement for requires in self.provider.requirements(0, 2))
         while level:
-            found = [each for key, allowed in level.items() for each in self._follow(key, allowed)]
-            level = self._add(found)
+            requirements = [
+                each for key, allowed in level.items() for each in self._follow(key, allowed)
+            ]
+            level = self._add(requirements)
         ahead = [file for url, file in self.ahead.items() if url not in self.metadata]
         follow_up = FollowUpPredictor(self.finder, reversed(self.new))
         metadata = tuple(self.metadata.values())
@@ -106,8 +108,8 @@ class _Prediction:
             if first is None:
                 self._request(candidates, allowed, number, skipped)
                 return []
-            found = (each for each in (first, *known) if isinstance(each, Dependencies))
-            record = next(found, None)
+            records = (each for each in (first, *known) if isinstance(each, Dependencies))
+            record = next(records, None)
             if record is None:
                 continue
             requirements = self.finder.active_requirements(record.requires, key.extra)
@@ -177,15 +179,15 @@ class FollowUpPredictor:
         """Return whether to fetch a file's metadata early. Source archives may need a build."""
         return file.kind == "wheel" and self._finder.dependencies(name, file) is None
 
-    def next_projects(self, found: Dependencies | UnavailableFact) -> list[str]:
+    def next_projects(self, record: Dependencies | UnavailableFact) -> list[str]:
         """Return the projects whose pages will be needed, after metadata was fetched."""
-        if not isinstance(found, Dependencies):
+        if not isinstance(record, Dependencies):
             return []
-        requirement = self._requirements.get(found.name)
+        requirement = self._requirements.get(record.name)
         extras = ("", *requirement.extras) if requirement else ("",)
         named: dict[str, None] = {}
         for extra in extras:
-            for each in self._finder.active_requirements(found.requires, extra):
+            for each in self._finder.active_requirements(record.requires, extra):
                 if not each.url and self._finder.candidates(each.name) is None:
                     self._requirements.setdefault(each.name, each)
                     named[each.name] = None

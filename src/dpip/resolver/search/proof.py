@@ -55,17 +55,17 @@ def merge_facts(facts: Sequence[Incompatibility]) -> list[Incompatibility]:
 
     Versions with unreadable metadata have different error messages; the first one is kept.
     """
-    found: dict[object, Incompatibility] = {}
+    merged: dict[object, Incompatibility] = {}
     for fact in facts:
         reason = fact.fact
         if not isinstance(reason, Unusable) or len(fact.terms) != 1:
-            found[fact] = fact
+            merged[fact] = fact
             continue
         [(package, versions)] = fact.terms.items()
         key = (package, reason.obstacle, "" if reason.obstacle == "metadata" else reason.detail)
-        first = found.get(key, fact)
-        found[key] = Incompatibility({package: first.terms[package] | versions}, first.fact)
-    return list(found.values())
+        first = merged.get(key, fact)
+        merged[key] = Incompatibility({package: first.terms[package] | versions}, first.fact)
+    return list(merged.values())
 
 
 def leaves(proof: Incompatibility) -> list[Incompatibility]:
@@ -110,16 +110,16 @@ def steps(proof: Incompatibility) -> list[Incompatibility]:
 
     The longer derivation comes last, directly before the step that uses it.
     """
-    found: list[Incompatibility] = []
+    steps: list[Incompatibility] = []
     seen: set[Incompatibility] = set()
     plan = [(proof, False)]
     while plan:
         each, expanded = plan.pop()
         if expanded:
-            found.append(each)
+            steps.append(each)
         elif each.parents and each not in seen:
             seen.add(each)
             parents = sorted(each.parents, key=lambda parent: parent.steps)
             plan.append((each, True))
             plan += [(parent, False) for parent in reversed(parents)]
-    return found
+    return steps

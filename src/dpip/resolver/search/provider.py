@@ -93,8 +93,8 @@ class CandidateFinder:
 
     def candidates(self, name: str) -> Candidates | None:
         """Return a project's candidates, or None if its page was not fetched yet."""
-        found = self._candidates.get(name)
-        if found is None:
+        candidates = self._candidates.get(name)
+        if candidates is None:
             page = self._page(name)
             if page is None:
                 return None
@@ -113,8 +113,8 @@ class CandidateFinder:
                 )
             fresh = Candidates(name, rules, self.environment, page, given)
             # Prefetching threads call this too; all must share one object.
-            found = self._candidates.setdefault(name, fresh)
-        return found
+            candidates = self._candidates.setdefault(name, fresh)
+        return candidates
 
     def allowed(self, candidates: Candidates, requirement: Requirement) -> Versions:
         """Return the versions that match a requirement and the user's constraints."""
@@ -174,14 +174,14 @@ class CandidateFinder:
 
         With an extra, return only those that the extra adds.
         """
-        environment, found = self.environment, []
+        environment, active = self.environment, []
         for each in requirements:
             # The package `foo[bar]` requires `foo`, which has the unconditional requirements.
             if extra and "extra" not in each.marker:
                 continue
             if environment.matches(each.marker, extra):
-                found += self._overridden(each)
-        return found
+                active += self._overridden(each)
+        return active
 
     def _overridden(self, requirement: Requirement) -> list[Requirement]:
         """Return what takes the place of a requirement: itself, or the overrides that apply."""
@@ -210,10 +210,10 @@ def _and(left: str, right: str) -> str:
 
 def group_by_name(givens: tuple[UserRequirement, ...]) -> dict[str, list[UserRequirement]]:
     """Group the user's requirements by project."""
-    found: dict[str, list[UserRequirement]] = {}
+    by_name: dict[str, list[UserRequirement]] = {}
     for given in givens:
-        found.setdefault(given.requirement.name, []).append(given)
-    return found
+        by_name.setdefault(given.requirement.name, []).append(given)
+    return by_name
 
 
 class IndexProvider:
@@ -237,9 +237,9 @@ class IndexProvider:
 
     def _candidates(self, name: str) -> Candidates:
         """Return the candidates of a project whose page is known."""
-        found = self.finder.candidates(name)
-        assert found is not None
-        return found
+        candidates = self.finder.candidates(name)
+        assert candidates is not None
+        return candidates
 
     def number(self, key: PackageKey) -> Package | None:
         """Return a package's number, or None if the solver has not seen it."""
@@ -305,10 +305,10 @@ class IndexProvider:
         return Rejection({leader: decided, package: others}, SAME_VERSION)
 
     def _metadata(self, name: str, file: CandidateFile) -> Dependencies | UnavailableFact:
-        found = self.finder.dependencies(name, file)
-        if found is None:
+        metadata = self.finder.dependencies(name, file)
+        if metadata is None:
             raise MissingFacts(metadata=(file,))
-        return found
+        return metadata
 
     def edges(self, package: Package, version: Versions, solver: Solver) -> Iterator[Edge]:
         """Yield the requirements of a version, known packages first. Raises MissingFacts.
@@ -358,26 +358,28 @@ class IndexProvider:
 
     def requirements(self, package: Package, version: Versions) -> list[Requires]:
         """Return the requirements of a version in the target environment. Raises Forked."""
-        found = self._requirements.get((package, version))
-        if found is None:
-            found = self._read_requirements(package, version)
+        requirements = self._requirements.get((package, version))
+        if requirements is None:
+            requirements = self._read_requirements(package, version)
             extra = self.keys[package].extra
             # In a universal search, `b==1; os_name == "nt"` and `b==2; os_name != "nt"` are both
             # active. The solver would take them for a conflict, so the environments are split
             # before it sees them. A single environment never splits.
-            parts = self.finder.environment.forks(self._bounds(found, extra))
+            parts = self.finder.environment.forks(self._bounds(requirements, extra))
             if parts:
                 raise Forked(parts)
-            self._requirements[package, version] = found
-        return found
+            self._requirements[package, version] = requirements
+        return requirements
 
-    def _bounds(self, found: list[Requires], extra: str) -> Iterator[tuple[Requirement, str]]:
+    def _bounds(
+        self, requirements: list[Requires], extra: str
+    ) -> Iterator[tuple[Requirement, str]]:
         """Yield requirements, each with the extra that adds it, and the constraints on them.
 
         Constraints with different markers can disagree just as requirements can.
         """
-        yield from ((each.requirement, extra) for each in found)
-        for name in dict.fromkeys(each.requirement.name for each in found):
+        yield from ((each.requirement, extra) for each in requirements)
+        for name in dict.fromkeys(each.requirement.name for each in requirements):
             for given in self.finder.constraints.get(name, ()):
                 yield given.requirement, ""
 

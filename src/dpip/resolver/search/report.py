@@ -131,23 +131,23 @@ def _bounds(
     facts: list[Incompatibility], wording: Wording, provider: IndexProvider
 ) -> tuple[Bound, ...]:
     """Return the facts of a proof as data, without those that `_is_implicit` leaves unsaid."""
-    found = []
+    bounds = []
     for fact in facts:
         match fact.fact:
             case Requires(_, parent, requirement, origin) as reason:
                 kind = _kind(reason, provider)
                 text = wording.fact(fact)
                 where = origin or parent
-                found.append(Bound(kind, requirement.name, text, str(requirement), where))
+                bounds.append(Bound(kind, requirement.name, text, str(requirement), where))
             case Constrained(given):
                 name, line = given.requirement.name, str(given.requirement)
-                found.append(Bound("constraint", name, wording.fact(fact), line, given.origin))
+                bounds.append(Bound("constraint", name, wording.fact(fact), line, given.origin))
             case Unusable(name, obstacle, detail):
                 versions = wording.listed(fact)
                 text = wording.fact(fact)
-                found.append(Bound(obstacle, name, text, detail, versions=versions))
+                bounds.append(Bound(obstacle, name, text, detail, versions=versions))
     # A requirement with extras is a fact about each of its packages, but is reported once.
-    return tuple(dict.fromkeys(found))
+    return tuple(dict.fromkeys(bounds))
 
 
 def _kind(reason: Requires, provider: IndexProvider) -> str:
@@ -192,10 +192,10 @@ class _ProofText:
 
     def _premises(self, step: Incompatibility) -> list[Incompatibility]:
         """Return the premises of a step, with merged steps replaced by their own premises."""
-        found: list[Incompatibility] = []
+        premises: list[Incompatibility] = []
         for parent in step.parents:
-            found += self._folded.get(parent, [parent])
-        return [each for each in dict.fromkeys(found) if not _is_implicit(each)]
+            premises += self._folded.get(parent, [parent])
+        return [each for each in dict.fromkeys(premises) if not _is_implicit(each)]
 
     def _can_fold(
         self, step: Incompatibility, premises: list[Incompatibility], uses: Counter[Incompatibility]
@@ -242,11 +242,11 @@ class _ProofText:
         groups: dict[object, list[Incompatibility]] = {}
         for premise in premises:
             groups.setdefault(self.wording.subject(premise) or premise, []).append(premise)
-        found: dict[Incompatibility, str] = {}
+        sentences: dict[Incompatibility, str] = {}
         for group in groups.values():
             if len(group) >= MIN_GROUPED_FACTS:
-                found |= dict.fromkeys(group, self.wording.group(group))
-        return found
+                sentences |= dict.fromkeys(group, self.wording.group(group))
+        return sentences
 
     def _sort_key(self, premise: Incompatibility, previous_line: int) -> int:
         """Order the premises of a sentence from what the reader knows to where the way ends."""

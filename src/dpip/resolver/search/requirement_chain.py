@@ -21,10 +21,10 @@ def with_requirement_chain(
 ) -> DpipError:
     """Add the shortest chain of requirements that leads to the failed project to an error."""
     name = error.context.get(PROJECT_KEY)
-    found = chain(str(name), request, known) if name else []
-    if found:
-        error.context["chain"] = " > ".join(found)
-        error.message = f"{error.message}\n  needed by {' > '.join(found)}"
+    needed_by = chain(str(name), request, known) if name else []
+    if needed_by:
+        error.context["chain"] = " > ".join(needed_by)
+        error.message = f"{error.message}\n  needed by {' > '.join(needed_by)}"
     return error
 
 

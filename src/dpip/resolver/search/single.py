@@ -56,20 +56,20 @@ class EnvironmentSearch:
                 self._is_started = False
             except NoSolution as error:
                 return Impossible(report.explain(error.proof, self.provider))
-        found = tuple(pins(self.provider, self.decided))
+        chosen_pins = tuple(pins(self.provider, self.decided))
         references = self.provider.finder.direct_references
         virtual = {name for name, direct in references.items() if direct.only_dependencies}
-        installed = tuple(pin for pin in found if pin.name not in virtual)
-        return Solution(installed, warnings(self.provider, self.decided, found))
+        installed = tuple(pin for pin in chosen_pins if pin.name not in virtual)
+        return Solution(installed, warnings(self.provider, self.decided, chosen_pins))
 
     def _start(self) -> FactRequest | None:
         """Make a new solver, or return the direct references that must be read first."""
         environment, facts = self._environment, self._facts
-        found = direct_requirements.gather(self._request, environment, facts, self._wanted)
-        if isinstance(found, FactRequest):
-            return found
+        direct = direct_requirements.gather(self._request, environment, facts, self._wanted)
+        if isinstance(direct, FactRequest):
+            return direct
         request = direct_requirements.with_names(self._request, facts)
-        self.provider = IndexProvider(CandidateFinder(request, environment, facts, found))
+        self.provider = IndexProvider(CandidateFinder(request, environment, facts, direct))
         self.solver = Solver(self.provider)
         self._is_started = True
         return None
@@ -96,17 +96,17 @@ def pins(provider: IndexProvider, decided: Mapping[Package, Versions]) -> Iterat
 
 
 def warnings(
-    provider: IndexProvider, decided: Mapping[Package, Versions], found: Sequence[Pin]
+    provider: IndexProvider, decided: Mapping[Package, Versions], chosen_pins: Sequence[Pin]
 ) -> tuple[str, ...]:
     """Return warnings about a solution: missing extras, yanked versions, what pip will refuse."""
-    provided = {pin.name: pin.record.extras for pin in found}
+    provided = {pin.name: pin.record.extras for pin in chosen_pins}
     keys = [provider.keys[package] for package in decided]
     messages = [
         f"{key.name} has no extra {key.extra!r}"
         for key in keys
         if key.extra and key.extra not in provided[key.name]
     ]
-    for pin in found:
+    for pin in chosen_pins:
         if pin.file.yanked is not None:
             reason = f": {pin.file.yanked}" if pin.file.yanked else ""
             messages.append(f"{pin.name} {pin.version} was yanked{reason}")
@@ -115,13 +115,13 @@ def warnings(
             for repaired in pin.record.repaired[:1]
         ]
     if not provider.finder.request.ignore_requires_python:
-        messages += _refused_by_pip(provider.finder.request.target.python, found)
+        messages += _refused_by_pip(provider.finder.request.target.python, chosen_pins)
     return tuple(sorted(messages))
 
 
-def _refused_by_pip(python: str, found: Sequence[Pin]) -> Iterator[str]:
+def _refused_by_pip(python: str, chosen_pins: Sequence[Pin]) -> Iterator[str]:
     """Yield a warning for each pin with an upper bound on Python, which only pip respects."""
-    for pin in found:
+    for pin in chosen_pins:
         for bounds in (pin.file.requires_python, pin.record.requires_python):
             if not admits_exactly(python, bounds):
                 yield (

@@ -83,11 +83,11 @@ class EnvironmentSet:
         if not marker:
             return True
         key = marker, extra
-        found = self._active.get(key)
-        if found is None:
+        is_active = self._active.get(key)
+        if is_active is None:
             meaning = algebra.given_extra(algebra.from_text(marker), extra)
-            found = self._active[key] = not algebra.is_disjoint(self.marker, meaning)
-        return found
+            is_active = self._active[key] = not algebra.is_disjoint(self.marker, meaning)
+        return is_active
 
     def admits_python(self, requires_python: str) -> bool:
         """Return whether a Requires-Python admits the oldest Python of the set."""

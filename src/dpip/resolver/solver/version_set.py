@@ -90,13 +90,13 @@ class Universe:
 
         Raises packaging's InvalidSpecifier.
         """
-        found = self._masks.get(specifier)
-        if found is None:
-            found = self.released
+        mask = self._masks.get(specifier)
+        if mask is None:
+            mask = self.released
             for clause in clauses(specifier):
-                found &= self._clause(clause)
-            self._masks[specifier] = found
-        return found
+                mask &= self._clause(clause)
+            self._masks[specifier] = mask
+        return mask
 
     def _clause(self, clause: Specifier) -> int:
         operator, written = clause.operator, clause.version

@@ -97,8 +97,8 @@ def _tags(text: str) -> Iterator[tuple[str, str, int]]:
 
 
 def _read_attributes(text: str) -> dict[str, str]:
-    found = _ATTRIBUTE.findall(text)
-    return {name.lower(): _unescape(one or two or bare) for name, two, one, bare in found}
+    attributes = _ATTRIBUTE.findall(text)
+    return {name.lower(): _unescape(one or two or bare) for name, two, one, bare in attributes}
 
 
 def _unescape(text: str) -> str:

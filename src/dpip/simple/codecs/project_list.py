@@ -110,7 +110,7 @@ class HtmlListReader(HTMLParser):
     def __init__(self) -> None:
         super().__init__(convert_charrefs=True)
         self._decode = codecs.getincrementaldecoder("utf-8")().decode
-        self._found: list[ProjectEntry] = []
+        self._entries: list[ProjectEntry] = []
 
     def handle_starttag(self, tag: str, attrs: Sequence[tuple[str, str | None]]) -> None:
         """Add the project that a link points to.
@@ -127,7 +127,7 @@ class HtmlListReader(HTMLParser):
             return
         name = unquote(path.rstrip("/").rpartition("/")[2])
         if is_valid_name(name):
-            self._found.append(ProjectEntry(name))
+            self._entries.append(ProjectEntry(name))
 
     # The method of the base class returns None.
     def feed(self, data: bytes) -> Sequence[ProjectEntry]:  # type: ignore[override]
@@ -149,8 +149,8 @@ class HtmlListReader(HTMLParser):
             raise UpstreamInvalid(f"the project list is not valid HTML: {error}") from None
         if len(self.rawdata) > MAX_PENDING:
             raise UpstreamInvalid("the project list has an invalid entry")
-        found, self._found = self._found, []
-        return found
+        entries, self._entries = self._entries, []
+        return entries
 
 
 async def encode_json(entries: AsyncIterable[ProjectEntry]) -> AsyncGenerator[bytes, None]:

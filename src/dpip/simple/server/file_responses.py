@@ -141,10 +141,10 @@ async def file_response(files: FileSource, request: Request, wanted: RequestedFi
         whole = None
     if whole is None and (response := await _without_download(files, request, wanted)):
         return response
-    found = whole or await files.open(key, filename)
-    if isinstance(found, WholeFile):
-        return await _whole_file(request, found, key)
-    return await _arriving_file(request, found, key)
+    file = whole or await files.open(key, filename)
+    if isinstance(file, WholeFile):
+        return await _whole_file(request, file, key)
+    return await _arriving_file(request, file, key)
 
 
 async def _without_download(
@@ -226,10 +226,10 @@ async def _unstored_file(request: Request, file: UnstoredFile) -> Response | Non
     return Response(await file.read(span.start, span.length), status, headers | content)
 
 
-async def _whole_file(request: Request, found: WholeFile, key: str) -> Response:
-    is_local = found.archive.path is not None
+async def _whole_file(request: Request, whole: WholeFile, key: str) -> Response:
+    is_local = whole.archive.path is not None
     try:
-        file = resources(request).enter_context(found.archive.open())
+        file = resources(request).enter_context(whole.archive.open())
         if not is_local:
             # A remote store fails at the first read, which must come before the status line.
             await asyncio.to_thread(file.read, 1)
@@ -240,49 +240,49 @@ async def _whole_file(request: Request, found: WholeFile, key: str) -> Response:
     def read(span: Span) -> AsyncIterator[bytes]:
         return file_chunks(file, span.start, span.length, is_local=is_local)
 
-    return _resumable(request, found, found.archive.size, key, read)
+    return _resumable(request, whole, whole.archive.size, key, read)
 
 
-async def _arriving_file(request: Request, found: ArrivingFile, key: str) -> Response:
+async def _arriving_file(request: Request, file: ArrivingFile, key: str) -> Response:
     # A file that is passed on without being stored has a connection to its host already. It must
     # be closed even if the body is never read, as after HEAD or 304.
-    await resources(request).enter_async_context(closing(found.chunks))
+    await resources(request).enter_async_context(closing(file.chunks))
 
     def read(span: Span) -> AsyncIterator[bytes]:
-        return holding_back_last(_cut(found.chunks, span))
+        return holding_back_last(_cut(file.chunks, span))
 
-    if found.size is not None and found.resumable:
-        return _resumable(request, found, found.size, key, read)
+    if file.size is not None and file.resumable:
+        return _resumable(request, file, file.size, key, read)
     # No ranges: either the host has not said the size, or the file is passed on without being
     # stored, as on a full disk, and a second request would be a second, unverified transfer.
     # Without a size, the body is sent in chunks.
     headers = _cache_control(key) | BINARY
-    if found.size is not None:
+    if file.size is not None:
         # pip resumes only if it knows the length. It then sends this ETag, which no other
         # response has, so it gets the complete file.
-        headers |= {"content-length": str(found.size), "etag": f'"{found.sha256}.passed-on"'}
+        headers |= {"content-length": str(file.size), "etag": f'"{file.sha256}.passed-on"'}
     everything = Span(0, 2**63)
     return StreamedResponse(read(everything), 200, headers)
 
 
 def _resumable(
     request: Request,
-    found: WholeFile | ArrivingFile,
+    file: WholeFile | ArrivingFile,
     size: int,
     key: str,
     read: Callable[[Span], AsyncIterator[bytes]],
 ) -> Response:
     """Answer a request that may have conditions and a range. `read` yields the bytes of a range."""
-    etag = f'"{found.sha256}"'
-    if found.edition:
+    etag = f'"{file.sha256}"'
+    if file.edition:
         # pip sends the ETag of its partial file as If-Range. That of an earlier edition no longer
         # matches, so it gets the complete file.
-        etag = f'"{found.sha256}.{found.edition}"'
+        etag = f'"{file.sha256}.{file.edition}"'
     headers = {"etag": etag} | _cache_control(key) | RANGES
     if is_not_modified(header(request, b"if-none-match"), etag):
         return Response(None, 304, headers)
     try:
-        span = _span(request, etag, size, needs_etag=found.edition > 0)
+        span = _span(request, etag, size, needs_etag=file.edition > 0)
     except Unsatisfiable:
         return _unsatisfiable(headers, size)
     status, content = _describe(span, size)

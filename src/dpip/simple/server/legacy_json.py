@@ -141,7 +141,7 @@ class JsonResponses:
             raise ProjectNotFound(f"{project.name!r} has no files of version {version!r}")
         named = {row["filename"] for row in files}
         # The metadata of a wheel is final, and cheap to get. Indexes use the first upload.
-        found = min(
+        chosen = min(
             (file for file in project.files if file.filename in named),
             key=lambda file: (
                 file.filename not in available,
@@ -151,7 +151,7 @@ class JsonResponses:
         )
         assert self._read_metadata is not None, "otherwise the request was refused"
         try:
-            body = await self._read_metadata(file_key(found), found.filename)
+            body = await self._read_metadata(file_key(chosen), chosen.filename)
             raw = await asyncio.to_thread(parse_metadata, body)
         except (FileNotFound, UpstreamInvalid):
             raw = {}
@@ -160,9 +160,9 @@ class JsonResponses:
             "name": raw.get("name", project.name),
             "version": raw.get("version", version),
             "summary": raw.get("summary", ""),
-            "requires_dist": raw.get("requires_dist", [] if raw and found.is_wheel else None),
+            "requires_dist": raw.get("requires_dist", [] if raw and chosen.is_wheel else None),
             # The index may spell this differently than the file, and poetry locks the spelling.
-            "requires_python": found.requires_python or raw.get("requires_python"),
+            "requires_python": chosen.requires_python or raw.get("requires_python"),
             "yanked": yanked,
             "yanked_reason": files[0]["yanked_reason"] if yanked else None,
         }

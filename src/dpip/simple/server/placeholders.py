@@ -138,12 +138,12 @@ async def answer_for_placeholder(pages: PageSource, name: str, path: str) -> Res
 
 
 def _placeholders(page: Page) -> dict[Version, File]:
-    found = {}
+    placeholders = {}
     for release in page.withheld_releases:
         if (version := parse_version(release.version)) is None:
             # No tool would install it.
             continue
-        found[version] = File(
+        placeholders[version] = File(
             f"{page.name.replace('-', '_')}-{version}{_SUFFIX}",
             url="",
             size=0,
@@ -151,4 +151,4 @@ def _placeholders(page: Page) -> dict[Version, File]:
             upload_time=release.upload_time,
             yanked=release.reason,
         )
-    return found
+    return placeholders

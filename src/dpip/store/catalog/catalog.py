@@ -300,13 +300,13 @@ class Catalog:
 
     def file(self, key: str, filename: str) -> FileRecord | None:
         """Return a file by the key and name in its URL."""
-        found = [file for file in self.files_with_key(key) if file.filename == filename]
-        if len(found) > 1:
+        records = [file for file in self.files_with_key(key) if file.filename == filename]
+        if len(records) > 1:
             # An upload has moved to a page of its own when its project was extended.
-            found.sort(key=lambda file: file.project == project_of(file.project))
+            records.sort(key=lambda file: file.project == project_of(file.project))
             # A public page may list any name and hash, so it must not take over a private file.
-            found.sort(key=lambda file: self._source_of(file.project) == DEFAULT_SOURCE)
-        return found[0] if found else None
+            records.sort(key=lambda file: self._source_of(file.project) == DEFAULT_SOURCE)
+        return records[0] if records else None
 
     def put_unlisted_file(self, file: FileRecord) -> Future[None]:
         """Let a file be found by its key and name, although no stored page lists it."""
@@ -314,9 +314,9 @@ class Catalog:
 
     def files_with_key(self, key: str) -> list[FileRecord]:
         """Return the files with this key that any page lists or listed."""
-        found = self._rows("WHERE key=? AND index_url=?", key, self.index_url)
-        others = self._listing(key) - {file.project for file in found}
-        return found + [file for name in sorted(others) for file in self._listed(name, key)]
+        records = self._rows("WHERE key=? AND index_url=?", key, self.index_url)
+        others = self._listing(key) - {file.project for file in records}
+        return records + [file for name in sorted(others) for file in self._listed(name, key)]
 
     def files_with_hash(self, sha256: str) -> list[FileRecord]:
         """Return `files_with_key`, and downloaded files with this hash that have another key."""
@@ -328,10 +328,10 @@ class Catalog:
     def projects_of(self, keys: Iterable[str]) -> dict[str, set[str]]:
         """Return by key the projects of the files that were downloaded, from any index or URL."""
         query = "SELECT key, project FROM files WHERE key IN (SELECT value FROM json_each(?))"
-        found: dict[str, set[str]] = {}
+        projects: dict[str, set[str]] = {}
         for key, project in self.read(query, json.dumps(list(keys))):
-            found.setdefault(key, set()).add(project)
-        return found
+            projects.setdefault(key, set()).add(project)
+        return projects
 
     def with_downloads(self, projects: Iterable[str]) -> set[str]:
         """Return those of the projects that have the row of a file, here or without a page."""
@@ -367,8 +367,8 @@ class Catalog:
 
     def known_files(self, project: str) -> list[FileRecord]:
         """Return the files that a project's page lists or listed."""
-        found = (*self._rows(OF_PROJECT, self.index_url, project), *self.files(project))
-        return list({_pair(file): file for file in found}.values())
+        records = (*self._rows(OF_PROJECT, self.index_url, project), *self.files(project))
+        return list({_pair(file): file for file in records}.values())
 
     def files_of_all_indexes(self, project: str) -> list[FileRecord]:
         """Return `known_files` of the node's own index, of the others, and of uploads."""
@@ -387,11 +387,11 @@ class Catalog:
         With `listed`, leave out those that the page does not list any more.
         """
         rows = self._rows(f"{OF_PROJECT} AND filename=?", self.index_url, project, filename)
-        found = [] if listed else [row for row in rows if project in self._listing(row.key)]
-        if not found and (page := self.project(project)):
-            found = list(to_records(page, filename, self.index_url))
-        keys = {file.key for file in found}
-        return found if listed else found + [row for row in rows if row.key not in keys]
+        records = [] if listed else [row for row in rows if project in self._listing(row.key)]
+        if not records and (page := self.project(project)):
+            records = list(to_records(page, filename, self.index_url))
+        keys = {file.key for file in records}
+        return records if listed else records + [row for row in rows if row.key not in keys]
 
     def lists(self, project: str, key: str) -> bool:
         """Return whether a project's page lists a file with this key, without decoding the page."""
@@ -461,7 +461,7 @@ class Catalog:
         if len(start) < PREFIX_LENGTH:
             return []
         revision = self.revision(project)
-        files = None if revision is None else self._decoded.found(revision, start)
+        files = None if revision is None else self._decoded.cached_matches(revision, start)
         if files is None:
             decoded = self._decode(project)
             files = self._decoded.find(decoded, start) if decoded else []
@@ -507,8 +507,8 @@ class Catalog:
 
         Triggers keep them, because the status page asks often, and counting would take seconds.
         """
-        found = dict(self.read("SELECT key, value FROM totals"))
-        return {key: int(found.get(key, 0)) for key in ("pages", "archives", "archive_bytes")}
+        totals = dict(self.read("SELECT key, value FROM totals"))
+        return {key: int(totals.get(key, 0)) for key in ("pages", "archives", "archive_bytes")}
 
     def additions(self) -> int:
         """Return a number that grows whenever any process stores an archive."""
@@ -527,13 +527,13 @@ class Catalog:
     def missing_files(self, limit: int) -> list[FileRecord]:
         """Return up to `limit` listed files that are not stored."""
         query = f"SELECT DISTINCT name FROM {_WITH_ARCHIVES} AND sha256 IS NULL LIMIT ?"
-        found: list[FileRecord] = []
+        missing: list[FileRecord] = []
         for (name,) in sorted(self.read(query, self.index_url, limit)):
-            if len(found) < limit:
+            if len(missing) < limit:
                 files = self.files(name)
                 stored = self.stored_keys(file.key for file in files)
-                found += [file for file in files if file.key not in stored]
-        return found[:limit]
+                missing += [file for file in files if file.key not in stored]
+        return missing[:limit]
 
     def stored_keys(self, keys: Iterable[str]) -> set[str]:
         """Return those of the file keys whose archives are stored."""

@@ -57,8 +57,8 @@ def deleted_files(catalog: Catalog, project: str) -> list[DeletedFile]:
         f"{page_rows.OF_PROJECT} AND reason='deleted' AND detail!=? AND files.key=sha256"
         " ORDER BY since, filename"
     )
-    found = _with_files(catalog, where, catalog.index_url, project, FORMER_SOURCE)
-    return [DeletedFile(file, tombstone.detail != NEVER_LISTED) for tombstone, file in found]
+    pairs = _with_files(catalog, where, catalog.index_url, project, FORMER_SOURCE)
+    return [DeletedFile(file, tombstone.detail != NEVER_LISTED) for tombstone, file in pairs]
 
 
 def former_entry(catalog: Catalog, record: FileRecord) -> File:

@@ -33,8 +33,8 @@ class DigestPath(NamedTuple):
     @lru_cache(256)
     def of(cls, url: str) -> DigestPath | None:
         """Return the digest and the name in a URL; None if it has another form."""
-        found = _URL.fullmatch(url)
-        return cls(found[1].replace("/", ""), unquote(found[2])) if found else None
+        match = _URL.fullmatch(url)
+        return cls(match[1].replace("/", ""), unquote(match[2])) if match else None
 
     @property
     def key(self) -> str:

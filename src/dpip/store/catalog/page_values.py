@@ -109,14 +109,14 @@ class DecodedPages:
         self._lock = threading.Lock()
         self._pages: LRUCache[PageId, DecodedPage] = LRUCache(MAX_FILES, _weight)
         self._unsaved: LRUCache[PageId, DecodedPage] = LRUCache(MAX_UNSAVED, _weight)
-        self._found: LRUCache[tuple[int, str], list[File]] = LRUCache(MAX_FOUND, _count)
+        self._cached_matches: LRUCache[tuple[int, str], list[File]] = LRUCache(MAX_FOUND, _count)
 
     def get(self, page: PageId, revision: int | None) -> DecodedPage | None:
         """Return a page in the revision that the database has, or one that it could not take."""
         with self._lock:
-            found = self._pages.get(page)
+            decoded = self._pages.get(page)
             return self._unsaved.get(page) or (
-                found if found and found.version == revision else None
+                decoded if decoded and decoded.version == revision else None
             )
 
     def put(self, page: PageId, decoded: DecodedPage) -> None:
@@ -130,7 +130,7 @@ class DecodedPages:
             self._unsaved.pop(page, None)
             if decoded is not None:
                 # It takes the place of the revision in the database.
-                self._found.clear()
+                self._cached_matches.clear()
                 self._unsaved[page] = decoded
 
     def forget_unsaved(self, is_trusted: Callable[[str], bool]) -> None:
@@ -138,26 +138,26 @@ class DecodedPages:
         with self._lock:
             for page in [page for page, one in self._unsaved.items() if not is_trusted(one.sender)]:
                 del self._unsaved[page]
-                self._found.clear()
+                self._cached_matches.clear()
 
     def unsaved(self, index_url: str) -> list[str]:
         """Return the projects of an index whose pages could not be stored."""
         with self._lock:
             return [name for index, name in self._unsaved if index == index_url]
 
-    def found(self, revision: int, start: str) -> list[File] | None:
+    def cached_matches(self, revision: int, start: str) -> list[File] | None:
         """Return an earlier result of `find`, which outlasts the page in memory."""
         with self._lock:
-            return self._found.get((revision, start))
+            return self._cached_matches.get((revision, start))
 
     def find(self, decoded: DecodedPage, start: str) -> list[File]:
         """Return the files on a page whose key begins with `start`."""
         files = decoded.project.files
         pairs = zip(file_keys(files), files, strict=True)
-        found = [file for key, file in pairs if key.startswith(start)]
+        matching = [file for key, file in pairs if key.startswith(start)]
         with self._lock:
-            self._found[decoded.version, start] = found
-        return found
+            self._cached_matches[decoded.version, start] = matching
+        return matching
 
 
 def _count(files: list[File]) -> int:

@@ -122,13 +122,13 @@ def _add_settings(command: argparse.ArgumentParser) -> None:
 
 
 def _start(config: settings.Settings, flags: dict[str, object]) -> RunningNode:
-    found = read_record(config.home)
-    if found is not None and found.variables is not None:
+    record = read_record(config.home)
+    if record is not None and record.variables is not None:
         # It has started by itself, so it has no options, and any command may restart it.
         control.stop_if_unused(config.home)
-        found = read_record(config.home)
-    if found is not None:
-        raise AlreadyRunning(f"a node already runs at {found.url} (process {found.pid})")
+        record = read_record(config.home)
+    if record is not None:
+        raise AlreadyRunning(f"a node already runs at {record.url} (process {record.pid})")
     return control.start(config, control.as_arguments(flags))
 
 

@@ -186,5 +186,5 @@ def _released(
 
     reasons = {Reason.FILTERED, *([Reason.DELETED, Reason.REPLACED] if deleted else [])}
     hashes = catalog.removed_hashes(reasons, time.time() - grace) - private
-    found = filter(None, map(archives.find, hashes))
-    return {(archive.root, PIN) for archive in found}
+    stored = filter(None, map(archives.find, hashes))
+    return {(archive.root, PIN) for archive in stored}

@@ -34,13 +34,13 @@ def run(args: argparse.Namespace) -> int:
     with Databases(loaded.home) as opened:
         policy = GuardPolicy(loaded, opened.state)
         summary = RuleSummary.of(policy, opened.state.routing_table())
-        found = policy.log.entries() if args.log else [*summary.blocks, *summary.exceptions]
+        entries = policy.log.entries() if args.log else [*summary.blocks, *summary.exceptions]
     if args.log:
-        lines = [f"{moment(each.at)}  {describe(each)}" for each in found]
+        lines = [f"{moment(each.at)}  {describe(each)}" for each in entries]
         lines = lines or ["No blocks or exceptions."]
     else:
         lines = summary.lines()
     lines += map(describe_quarantine, policy.quarantines.in_force)
-    answer = [*msgspec.to_builtins(found), *map(quarantine_as_json, policy.quarantines.in_force)]
+    answer = [*msgspec.to_builtins(entries), *map(quarantine_as_json, policy.quarantines.in_force)]
     print_result(answer, *lines, as_json=args.json, is_prose=True)
     return 0

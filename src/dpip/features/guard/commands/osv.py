@@ -38,7 +38,7 @@ def run(args: argparse.Namespace) -> int:
     if not loaded.osv_feeds:
         raise NoOsvData("no feed is configured", hint="run `dpip config set osv_feeds PATH-OR-URL`")
     urls = [feed for feed in loaded.osv_feeds if feeds.local_place(loaded.home, feed) is None]
-    found, lines, errors = [], [], []
+    results, lines, errors = [], [], []
     with closing(Transport(urls, connection_settings() if urls else None)) as transport:
         for feed in loaded.osv_feeds:
             shown = without_credentials(feed)
@@ -51,11 +51,11 @@ def run(args: argparse.Namespace) -> int:
             except NoOsvData as error:
                 errors.append(error.message)
                 continue
-            found.append({"feed": shown, "records": state.records, "invalid": state.invalid})
+            results.append({"feed": shown, "records": state.records, "invalid": state.invalid})
             lines.append(f"{shown}: {counted(state.records, 'record')}, {state.invalid:,} invalid")
     if (admin := Admin.find(loaded.home)) is not None:
         admin.post("reload")
     if errors:
         raise NoOsvData("; ".join(errors), hint="check osv_feeds; an earlier copy stays in use")
-    print_result(found, *lines, as_json=args.json, is_prose=True)
+    print_result(results, *lines, as_json=args.json, is_prose=True)
     return 0

@@ -56,23 +56,23 @@ def run(args: argparse.Namespace) -> int:
 def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     """Say why a release is served or not, with its alarms."""
     subject = Subject.parse(args.subject)
-    found = Admin(loaded.home, control.ensure_running(loaded)).get("explain", subject=subject)
+    explanation = Admin(loaded.home, control.ensure_running(loaded)).get("explain", subject=subject)
     groups: dict[tuple[str, str, str], list[str]] = {}
-    for file in found["files"]:
+    for file in explanation["files"]:
         group = groups.setdefault((file["decision"], file["reason"], file["hint"]), [])
         group.append(f"  {file['filename']}")
-    lines = [f"blocked: {found['blocked']}"] if found["blocked"] and not groups else []
+    lines = [f"blocked: {explanation['blocked']}"] if explanation["blocked"] and not groups else []
     for (decision, reason, hint), files in groups.items():
         lines += [f"{decision}: {reason}", *files]
         if decision == "blocked":
             lines.append(f"  hint: find installed copies with `dpip rules who-has {subject}`")
         elif hint:
             lines.append(f"  hint: {hint}")
-    lines += found.get("quarantines", ())
-    lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in found["alarms"]]
+    lines += explanation.get("quarantines", ())
+    lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in explanation["alarms"]]
     if not lines:
         raise FileNotFound(f"no file of {subject} is known", hint="check the name and the version")
-    return found, lines
+    return explanation, lines
 
 
 def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
@@ -83,19 +83,21 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     tools = uv_tools(os.environ).glob("*/")
     remember_environments(loaded.home, [*used_environments((), os.environ), *packed, *tools])
     with Progress("asking the nodes"):
-        found = admin.get("who_has", subject=subject)
+        holdings = admin.get("who_has", subject=subject)
     phrases = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
     nodes: dict[str, list[str]] = {}
-    for copy in found["copies"]:
+    for copy in holdings["copies"]:
         node = f"{copy['node']} on {copy['machine']} ({copy['url'] or 'this home'})"
         where = f"{phrases.get(copy['kind'], '')} {copy['where']}"
         line = f"{copy['release']}  since {moment(copy['since'])}  {where}"
         nodes.setdefault(short_line(node), []).append(f"  {short_line(line)}")
     lines = [line for node, copies in nodes.items() for line in (node, *copies)]
-    lines.append(f"Found {subject} at {len(nodes)} of {found['answered']} nodes that answered.")
-    lines += [short_line(f"No answer from {at}: {why}") for at, why in found["unanswered"].items()]
+    lines.append(f"Found {subject} at {len(nodes)} of {holdings['answered']} nodes that answered.")
+    lines += [
+        short_line(f"No answer from {at}: {why}") for at, why in holdings["unanswered"].items()
+    ]
     lines.append(f"Not seen: {NOT_SEEN}.")
-    return found | {"not_seen": NOT_SEEN}, lines
+    return holdings | {"not_seen": NOT_SEEN}, lines
 
 
 def _dismiss(args: argparse.Namespace, loaded: Settings) -> Result:

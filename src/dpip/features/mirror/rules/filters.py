@@ -179,10 +179,10 @@ def _python_allows(requires_python: str | None, major: int, minor: int) -> bool:
 
 def _tag_fits(tag: Tag, major: int, minor: int) -> bool:
     """Return whether a wheel tag is compatible with CPython major.minor."""
-    found = re.fullmatch(r"(py|cp)(\d)(\d*)", tag.interpreter)
-    if found is None or int(found[2]) != major:
+    match = re.fullmatch(r"(py|cp)(\d)(\d*)", tag.interpreter)
+    if match is None or int(match[2]) != major:
         return False
-    tagged = int(found[3]) if found[3] else 0
-    if found[1] == "py" or tag.abi == "abi3":
+    tagged = int(match[3]) if match[3] else 0
+    if match[1] == "py" or tag.abi == "abi3":
         return tagged <= minor
     return tagged == minor

@@ -34,12 +34,12 @@ class DnsDiscovery:
         """Look the name up. If it has both kinds of addresses, those of IPv4 count."""
         loop = asyncio.get_running_loop()
         try:
-            found = await loop.getaddrinfo(self._host, 0, type=socket.SOCK_STREAM)
+            address_infos = await loop.getaddrinfo(self._host, 0, type=socket.SOCK_STREAM)
         except (OSError, UnicodeError) as error:
             log.warning("setting cluster: cannot resolve %s: %s", self._host, error)
             return
-        ipv4 = [entry for entry in found if entry[0] == socket.AF_INET]
-        self._addresses.named = {str(entry[4][0]) for entry in ipv4 or found}
+        ipv4 = [entry for entry in address_infos if entry[0] == socket.AF_INET]
+        self._addresses.named = {str(entry[4][0]) for entry in ipv4 or address_infos}
 
     async def aclose(self) -> None:
         """Do nothing: nothing is open."""

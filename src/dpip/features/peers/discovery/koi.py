@@ -49,15 +49,15 @@ class PeerGraph:
         if (node := self._node()) is None:
             return []
         addresses = self._addresses(node)
-        found = []
+        locations = []
         for rid, profile in node.graph.profiles():
             url = profile.base_url
             if profile.node_type == NodeType.FULL and url and rid != node.identity.rid:
                 with contextlib.suppress(KoiError):
                     addresses.check_url(url)
                     is_trusted = rid.names_key and rid.id in self._trusted
-                    found.append(PeerLocation(url.removesuffix(PREFIX), str(rid), is_trusted))
-        return found
+                    locations.append(PeerLocation(url.removesuffix(PREFIX), str(rid), is_trusted))
+        return locations
 
     async def search(self) -> None:
         """Wait for the first contact, once. After that the KOI node learns of others by itself."""
@@ -72,16 +72,16 @@ class PeerGraph:
 
     def peers_for_heads(self, names: Sequence[str]) -> list[str]:
         """Return base URLs of peers, those first that announced heads of these IPNS names."""
-        found = [url for name in names for url in self.ordered_peers(IpnsName(name))[:1]]
-        return list(dict.fromkeys([*found, *self.ordered_peers(None)]))
+        urls = [url for name in names for url in self.ordered_peers(IpnsName(name))[:1]]
+        return list(dict.fromkeys([*urls, *self.ordered_peers(None)]))
 
     def ordered_peers(self, rid: RID | None) -> list[str]:
         """Return base URLs of peers, the one that announced `rid` first, the others at random."""
         node = self._node()
         announcer = _announcer(node, rid) if node and rid else None
-        found = self.locations()
-        found.sort(key=lambda one: (one.rid != announcer, random.random()))
-        return [one.url for one in found]
+        locations = self.locations()
+        locations.sort(key=lambda one: (one.rid != announcer, random.random()))
+        return [one.url for one in locations]
 
     def check_address(self, address: Address, host: str, port: int) -> None:
         """Raise ForbiddenAddress for an address that this node may not call."""

@@ -30,13 +30,13 @@ def local_interfaces() -> list[ipaddress.IPv4Interface]:
     """Return the IPv4 addresses of this machine with their networks, without loopback."""
     import ifaddr  # noqa: PLC0415 - slow, rarely needed
 
-    found = (
+    interfaces = (
         ipaddress.IPv4Interface((ip.ip, ip.network_prefix))
         for adapter in ifaddr.get_adapters()
         for ip in adapter.ips
         if isinstance(ip.ip, str)
     )
-    return sorted({one for one in found if not one.is_loopback})
+    return sorted({one for one in interfaces if not one.is_loopback})
 
 
 class MulticastDiscovery:
@@ -50,9 +50,11 @@ class MulticastDiscovery:
 
     def locations(self) -> list[PeerLocation]:
         """Return what is announced now."""
-        found = self._service.found if self._service else ()
+        announced = self._service.announced if self._service else ()
         return [
-            PeerLocation.at(*one) for one in found if one[1] and self._addresses.is_allowed(one[0])
+            PeerLocation.at(*one)
+            for one in announced
+            if one[1] and self._addresses.is_allowed(one[0])
         ]
 
     async def search(self) -> None:
@@ -102,7 +104,7 @@ class _Service:
         self._tasks = {asyncio.create_task(self._announce())} if local.port else set()
 
     @property
-    def found(self) -> set[tuple[str, int]]:
+    def announced(self) -> set[tuple[str, int]]:
         """The addresses and ports that are announced now."""
         return {one for service in self._services.values() for one in service}
 

@@ -111,13 +111,13 @@ class NewsImporter:
             record is not None and record.source != DEFAULT_SOURCE
         ):
             return
-        found = records.project(self._cache, name)
-        if found is None:
+        claimed = records.project(self._cache, name)
+        if claimed is None:
             until = records.forgotten_at(self._cache, name)
             if until is not None and record is not None and not record.absent:
                 await self._import_deletion(name, until)
             return
-        claim, at = found
+        claim, at = claimed
         if record is not None and not is_newer(claim, at, record):
             if record.has_serial(claim.serial):
                 await self._import_yanks(claim, record)

@@ -89,13 +89,13 @@ class IndexHeads:
         """Return news of heads that were published here or found outside the network."""
         news = []
         for name in self._names():
-            rid, found = IpnsName(name.encode("k")), None
+            rid, current = IpnsName(name.encode("k")), None
             stored = _stored_record(rid, cache)
             with contextlib.suppress(NotFound):
-                found = self._records.get(name)
-            if (best := ipns.best(filter(None, (stored, found)))) is None:
+                current = self._records.get(name)
+            if (best := ipns.best(filter(None, (stored, current)))) is None:
                 continue
-            if best != found:
+            if best != current:
                 self._put(name, best)
             if best != stored:
                 news.append(KnowledgeObject.from_bundle(Bundle.generate(rid, head_contents(best))))

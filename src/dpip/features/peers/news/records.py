@@ -122,12 +122,12 @@ def read_file(filename: str, contents: Any) -> File:
 
 def page_of(claim: ProjectClaim, files: Iterable[File]) -> Project | None:
     """Return the page made from a project's record and its files; None if files are missing."""
-    found = tuple(files)
-    if claim.files is None or digest_of(found) != claim.files:
+    page_files = tuple(files)
+    if claim.files is None or digest_of(page_files) != claim.files:
         return None
     return Project(
         name=claim.name,
-        files=found,
+        files=page_files,
         versions=claim.releases,
         status=claim.status,
         status_reason=claim.reason,
@@ -160,14 +160,14 @@ def file_rids(cache: Cache, name: str, kind: RIDType = PypiFile) -> list[RID]:
 
 def files(cache: Cache, name: str) -> list[File]:
     """Return a project's files from the stored news; invalid records are ignored."""
-    found = []
+    files = []
     for rid, contents in cache.store.rows(_FILES.format("rid, contents"), _file_range(name)):
         try:
             filename = rid.partition("/")[2]
-            found.append(read_file(filename, msgspec.json.decode(contents)))
+            files.append(read_file(filename, msgspec.json.decode(contents)))
         except BadClaim:
             continue
-    return found
+    return files
 
 
 def project(cache: Cache, name: str) -> tuple[ProjectClaim, datetime] | None:
@@ -220,18 +220,18 @@ def news_of(
     response.
     """
     listed: set[RID] = set()
-    found: list[KnowledgeObject] = []
+    objects: list[KnowledgeObject] = []
     for file in project.files:
         if file.sha256 is None:
             continue
         rid = PypiFile(project.name, file.filename)
         listed.add(rid)
         contents = file_contents(file, cids.get(file.sha256))
-        found.append(KnowledgeObject.from_bundle(Bundle.generate(rid, contents, now=at)))
-    found += [_deletion(rid) for rid in sorted(known) if rid not in listed]
+        objects.append(KnowledgeObject.from_bundle(Bundle.generate(rid, contents, now=at)))
+    objects += [_deletion(rid) for rid in sorted(known) if rid not in listed]
     contents_of_project = project_contents(claim_of(project, page))
     bundle = Bundle.generate(PypiProject(project.name), contents_of_project, now=at)
-    return [*found, KnowledgeObject.from_bundle(bundle)]
+    return [*objects, KnowledgeObject.from_bundle(bundle)]
 
 
 def private_news(name: str, files: Iterable[File], known: Iterable[RID]) -> list[KnowledgeObject]:
@@ -247,8 +247,8 @@ def private_news(name: str, files: Iterable[File], known: Iterable[RID]) -> list
         release = releases.setdefault(rid, {"name": name, "version": version, "files": []})
         facts = {"filename": file.filename, "sha256": file.sha256, "yanked": file.yanked}
         release["files"].append(facts)
-    found = [KnowledgeObject.from_bundle(Bundle.generate(*each)) for each in releases.items()]
-    return found + [_deletion(rid) for rid in known if rid not in releases]
+    objects = [KnowledgeObject.from_bundle(Bundle.generate(*each)) for each in releases.items()]
+    return objects + [_deletion(rid) for rid in known if rid not in releases]
 
 
 def removal_news(name: str, known: Iterable[RID]) -> list[KnowledgeObject]:

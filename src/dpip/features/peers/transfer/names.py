@@ -34,19 +34,19 @@ class PeerFileNames:
 
     async def names(self, index_url: str, hashes: Collection[str]) -> dict[str, str]:
         """Return the names that peers give in time, by SHA-256."""
-        network, found = self._network, dict[str, str]()
+        network, names = self._network, dict[str, str]()
 
         async def ask(peer: Peer) -> None:
             try:
                 for sha256 in hashes:
-                    if sha256 in found:
+                    if sha256 in names:
                         continue
                     if name := await network.client.name(peer, sha256, index_url):
-                        found.setdefault(sha256, name)
+                        names.setdefault(sha256, name)
             except PeerFailed as error:
                 network.table.exclude(peer, error.message)
 
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(network.timeouts.peer_names):
                 await asyncio.gather(*map(ask, network.table.usable()))
-        return found
+        return names

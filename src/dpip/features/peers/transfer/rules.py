@@ -38,17 +38,17 @@ def ranked_before(key: str, own_id: str, peers: Iterable[Peer]) -> list[Peer]:
 
 def ancestors(before: Sequence[Peer]) -> list[Peer]:
     """Return the ancestors of the node that comes after `before`, the nearest first."""
-    position, found = len(before), []
+    position, ancestors = len(before), []
     while position:
         position = (position - 1) // CHILDREN
-        found.append(before[position])
-    return found
+        ancestors.append(before[position])
+    return ancestors
 
 
 def choose_source(holdings: Sequence[PeerHolding], before: Sequence[Peer]) -> PeerHolding | None:
     """Return the peer to follow, or None if this node has to ask upstream."""
     for stage in (Stage.COMPLETE, Stage.FETCHING):
-        if found := [one for one in holdings if one.stage is stage]:
-            return max(found, key=lambda one: one.available)
+        if at_stage := [one for one in holdings if one.stage is stage]:
+            return max(at_stage, key=lambda one: one.available)
     by_peer = {one.peer: one for one in holdings}
     return next((by_peer[peer] for peer in before if peer in by_peer), None)

@@ -142,9 +142,9 @@ class PeerServer:
                 keys = await self._access.siblings(prefix, knows)
             body = " ".join(key[:PREFIX_LENGTH] for key in keys).encode()
         elif kind == ContentKind.NAME:
-            if found := await self._access.find(prefix, knows):
+            if stored := await self._access.find(prefix, knows):
                 index_url = header(request, b"dpip-index") or ""
-                body = (await self._access.name_on(index_url, found[0])).encode()
+                body = (await self._access.name_on(index_url, stored[0])).encode()
         elif kind == ContentKind.METADATA:
             body = await self._access.metadata(prefix, knows)
         elif kind == ContentKind.BLOCKS:
@@ -171,8 +171,8 @@ class PeerServer:
         return msgspec.json.encode(hello)
 
     async def _blocks(self, prefix: str, knows: KnowsKey, cids: str) -> bytes:
-        found = await self._access.find(prefix, knows)
-        if found is None or (recipe := await self._access.recipe(found[0])) is None:
+        stored = await self._access.find(prefix, knows)
+        if stored is None or (recipe := await self._access.recipe(stored[0])) is None:
             return b""
         async with self._packing:
             return await asyncio.to_thread(self._recipes.pack, recipe, cids.split())
@@ -203,9 +203,9 @@ class PeerServer:
 
     async def _stored(self, request: Request, knows: KnowsKey) -> Response | None:
         prefix = request["path"][-PREFIX_LENGTH:]
-        if (found := await self._access.find(prefix, knows)) is None:
+        if (stored := await self._access.find(prefix, knows)) is None:
             return None
-        sha256, size = found
+        sha256, size = stored
         if request.method == "HEAD":
             recipe = await self._access.recipe(sha256)
             return Response(headers=_headers(Stage.COMPLETE, size, 0, str(recipe or "")))

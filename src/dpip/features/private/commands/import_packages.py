@@ -105,13 +105,15 @@ async def _public_names(config: Settings, databases: Databases, names: list[str]
         return sorted(public)
     if Admin.find(config.home) is not None:
         # It may have been started with another upstream than that of the settings.
-        found = (await asyncio.to_thread(_ask_node, config, "public_names", names=unknown))["names"]
+        listed = (await asyncio.to_thread(_ask_node, config, "public_names", names=unknown))[
+            "names"
+        ]
     else:
         async with aclosing(ConfiguredIndex(config, offline=config.offline)) as upstream:
-            found = await listed_by(upstream, unknown)
-    if found is None:
+            listed = await listed_by(upstream, unknown)
+    if listed is None:
         sys.stderr.write(f"warning: {NOT_CHECKED}; `dpip private give-back` undoes that\n")
-    return sorted(public.union(found or ()))
+    return sorted(public.union(listed or ()))
 
 
 def _ask_node(config: Settings, operation: str, /, **arguments: object) -> Any:

@@ -252,8 +252,8 @@ def _listed(tasks: list[InstallTask], reasons: list[list[str]]) -> str:
     """Return the reasons of all tasks, each on a new, indented line."""
     lines = dict.fromkeys(
         printable(f"{task.project}: {each}")
-        for task, found in zip(tasks, reasons, strict=True)
-        for each in found
+        for task, task_reasons in zip(tasks, reasons, strict=True)
+        for each in task_reasons
     )
     return "".join(f"\n  {line}" for line in _shortened([*lines]))
 
@@ -610,8 +610,8 @@ def _named(snapshot: str) -> Subscription:
         with with_file_errors():
             return Subscription("", root=str(root_of(Path(snapshot))))
     with contextlib.suppress(UsageError):
-        if (found := Subscription.parse(snapshot)).root:
-            return found
+        if (subscription := Subscription.parse(snapshot)).root:
+            return subscription
     raise UsageError(
         f"{snapshot[:200]!r} is neither a file nor the CID of a snapshot",
         hint="see `dpip snapshot list`; an index with a name is followed by `dpip index use`",

@@ -38,9 +38,9 @@ def group(actions: Actions, name: str, summary: str) -> Actions:
 
 def home_settings() -> settings.Settings:
     """Return the settings, and create the home if necessary."""
-    found = settings.load()
-    prepare(found.home)
-    return found
+    loaded = settings.load()
+    prepare(loaded.home)
+    return loaded
 
 
 def print_value(args: argparse.Namespace, value: Any, text: str) -> None:
