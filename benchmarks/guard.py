@@ -39,9 +39,9 @@ def feed(folder: Path) -> Iterator[Row]:
     # A child process starts with the peak memory of its parent, so this one must stay small.
     with ProcessPoolExecutor(1) as pool:
         pool.submit(_write_feed, folder / "all.zip").result()
-    words = [sys.executable, "-m", "dpip", "rules", "osv", "update", "--home", str(folder / "home")]
+    argv = [sys.executable, "-m", "dpip", "rules", "osv", "update", "--home", str(folder / "home")]
     environ = os.environ | {"DPIP_OSV_FEEDS": str(folder / "all.zip")}
-    with subprocess.Popen(words, env=environ, stdout=sys.stderr) as run:
+    with subprocess.Popen(argv, env=environ, stdout=sys.stderr) as run:
         _, status, used = os.wait4(run.pid, 0)
     assert status == 0
     name = f"{RECORDS:,} records"

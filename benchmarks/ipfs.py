@@ -141,8 +141,8 @@ def directories(_: scratch.Kubo, work: Path) -> list[Row]:
 def wrk(url: str, connections: int = 16, accept: str = "") -> float:
     """Return requests per second."""
     header = ["-H", f"Accept: {accept}"] if accept else []
-    words = ["wrk", "-t1", f"-c{connections}", f"-d{SECONDS}s", *header, url]
-    out = subprocess.run(words, check=True, capture_output=True, text=True).stdout
+    argv = ["wrk", "-t1", f"-c{connections}", f"-d{SECONDS}s", *header, url]
+    out = subprocess.run(argv, check=True, capture_output=True, text=True).stdout
     found = re.search(r"Requests/sec:\s+([\d.]+)", out)
     if found is None or "Non-2xx" in out:
         raise SystemExit(f"wrk {url}: {out}")
@@ -152,9 +152,9 @@ def wrk(url: str, connections: int = 16, accept: str = "") -> float:
 @contextlib.contextmanager
 def node(home: Path) -> Iterator[str]:
     """Run a node over a home and give its URL."""
-    words = [sys.executable, "-m", "dpip", "node", "run", "--offline", "--port", "0"]
+    argv = [sys.executable, "-m", "dpip", "node", "run", "--offline", "--port", "0"]
     environ = {**os.environ, "DPIP_HOME": str(home)}
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True, env=environ) as process:
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=environ) as process:
         assert process.stdout is not None
         try:
             yield process.stdout.readline().split()[1]

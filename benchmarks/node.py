@@ -22,10 +22,10 @@ BUDGET_MEMORY = 100.0
 BUDGET_VERSION = 30.0
 
 
-def cpu(*words: str) -> float:
+def cpu(*argv: str) -> float:
     """Return the CPU milliseconds of one run of a program."""
     before = os.times()
-    subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(argv, check=True, stdout=subprocess.DEVNULL)
     after = os.times()
     used = after.children_user + after.children_system
     return (used - before.children_user - before.children_system) * 1000

@@ -34,8 +34,8 @@ def measure(command: str, name: str) -> str:
     """Return the output of a benchmark, and a line about the run. Raises CalledProcessError."""
     busy, began = _busy_share(), time.monotonic()
     folder = ROOT / "koinode" if name in _IN_KOINODE else ROOT
-    words = [sys.executable, "-m", *shlex.split(command)]
-    output = subprocess.check_output(words, cwd=folder, text=True).strip()
+    argv = [sys.executable, "-m", *shlex.split(command)]
+    output = subprocess.check_output(argv, cwd=folder, text=True).strip()
     return (
         f"\n{output}\n\n*`python -m {command}`, {time.strftime('%Y-%m-%d')}, took"
         f" {time.monotonic() - began:.0f} s; processors {busy:.0%} busy before.*\n\n"

@@ -124,8 +124,8 @@ def _read(project: PublicProject, clones: Path) -> str:
     return _git("-C", clone, "show", f"HEAD:{project.path}")
 
 
-def _git(*words: str | Path) -> str:
+def _git(*argv: str | Path) -> str:
     environ = os.environ | {"GIT_TERMINAL_PROMPT": "0"}
     return subprocess.run(
-        ["git", *words], env=environ, capture_output=True, text=True, check=True, timeout=60
+        ["git", *argv], env=environ, capture_output=True, text=True, check=True, timeout=60
     ).stdout

@@ -70,8 +70,8 @@ def line(seconds: float) -> Iterator[Callable[[str], str]]:
                 opened = time.monotonic()
                 for source, target in ((client, server), (server, client)):
                     pieces: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
-                    words = (source, pieces, opened, seconds / 2)
-                    threading.Thread(target=take, args=words, daemon=True).start()
+                    arguments = (source, pieces, opened, seconds / 2)
+                    threading.Thread(target=take, args=arguments, daemon=True).start()
                     threading.Thread(target=deliver, args=(target, pieces), daemon=True).start()
 
     def through(address: str) -> str:

@@ -107,8 +107,8 @@ def _index() -> str:
     return (configured or _pip("-c", ASK_PIP)).rstrip("/")
 
 
-def _pip(*words: str) -> str:
-    done = subprocess.run([sys.executable, *words], capture_output=True, text=True, check=False)
+def _pip(*argv: str) -> str:
+    done = subprocess.run([sys.executable, *argv], capture_output=True, text=True, check=False)
     return done.stdout.strip() if done.returncode == 0 else ""
 
 

@@ -107,11 +107,11 @@ def _cell(ratio: float, budget: float) -> str:
 
 def page_times(bench: Bench, index: str) -> list[float]:
     """Return the milliseconds for each of PAGES, on an open connection."""
-    words = ["curl", "-sSf", "--compressed", "-w", "%{stderr}%{time_total} "]
-    words += ["-H", "Accept: application/vnd.pypi.simple.v1+json"]
-    words += [f"{index}{name}/" for name in ("six", *PAGES)]
+    argv = ["curl", "-sSf", "--compressed", "-w", "%{stderr}%{time_total} "]
+    argv += ["-H", "Accept: application/vnd.pypi.simple.v1+json"]
+    argv += [f"{index}{name}/" for name in ("six", *PAGES)]
     done = subprocess.run(
-        words, env=bench.environ, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True
+        argv, env=bench.environ, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True
     )
     return [1000 * float(seconds) for seconds in done.stderr.split()[1:]]
 

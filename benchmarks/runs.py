@@ -118,7 +118,7 @@ class Bench:
         self, tool: str, requirements: Path, node: StartedNode | None = None, cache: str = "cache"
     ) -> Usage:
         """Run a tool in a new environment. Its cache is empty, unless it has an absolute path."""
-        words = [*self._command(tool, requirements, node), "-q", "--cache-dir", cache]
+        argv = [*self._command(tool, requirements, node), "-q", "--cache-dir", cache]
         with tempfile.TemporaryDirectory(dir=self._folder) as empty:
             environ = self.environ | {"DPIP_HOME": node.home if node else empty}
             environ["VIRTUAL_ENV"] = _environment_with_pip(Path(empty, "venv"))
@@ -132,7 +132,7 @@ class Bench:
                 environ |= uv_variables(node.url, {})
             before, started = node.processor() if node else 0, time.perf_counter()
             with Path(empty, "log").open("wb") as log:
-                process = subprocess.Popen(words, stdout=log, stderr=log, env=environ, cwd=empty)
+                process = subprocess.Popen(argv, stdout=log, stderr=log, env=environ, cwd=empty)
             _, process.returncode, used = os.wait4(process.pid, 0)
             seconds = time.perf_counter() - started
             of_node = node.processor() - before if node else 0
@@ -193,8 +193,8 @@ class Bench:
         """Return a folder with the files that pip chooses for these requirements."""
         folder = self._folder / f"{requirements.stem}.files"
         if not folder.exists():
-            words = ["download", "-q", "--no-cache-dir", "-d", str(folder), "-r", str(requirements)]
-            subprocess.run([sys.executable, "-m", "pip", *words], env=self.environ, check=True)
+            argv = ["download", "-q", "--no-cache-dir", "-d", str(folder), "-r", str(requirements)]
+            subprocess.run([sys.executable, "-m", "pip", *argv], env=self.environ, check=True)
         return folder
 
     def _locked(self, requirements: Path) -> Path:
@@ -207,10 +207,8 @@ class Bench:
                 f'[project]\nname = "bench"\nversion = "1"\ndependencies = {json.dumps(lines)}\n'
                 f'requires-python = "=={sysconfig.get_python_version()}.*"\n'
             )
-            words = [UV, "lock", "-q", "--no-cache", "--default-index", self.index]
-            subprocess.run(
-                [*words, "-p", sys.executable], env=self.environ, cwd=folder, check=False
-            )
+            argv = [UV, "lock", "-q", "--no-cache", "--default-index", self.index]
+            subprocess.run([*argv, "-p", sys.executable], env=self.environ, cwd=folder, check=False)
         return folder
 
     def settle(self, node: StartedNode) -> None:
@@ -237,10 +235,10 @@ class Bench:
     @contextlib.contextmanager
     def node(self) -> Iterator[StartedNode]:
         with tempfile.TemporaryDirectory(dir=self._folder) as home:
-            words = [DPIP, "node", "run", "--port", "0", "--home", home, "--index-url", self.index]
+            argv = [DPIP, "node", "run", "--port", "0", "--home", home, "--index-url", self.index]
             environ = self.environ | {"DPIP_LOG_LEVEL": "error"}
             with subprocess.Popen(
-                words, stdout=subprocess.PIPE, text=True, env=environ, process_group=0
+                argv, stdout=subprocess.PIPE, text=True, env=environ, process_group=0
             ) as process:
                 assert process.stdout is not None
                 try:
@@ -257,9 +255,9 @@ def recorded(recording: Path, rtt_ms: str, mbit: str = "0") -> Iterator[Bench]:
         folder = Path(made)
         (folder / "sitecustomize.py").write_text(NAME_SERVER)
         certificate, bundle = _certificates(folder)
-        words = [sys.executable, "-m", "benchmarks.recorded_index", str(recording / "index")]
+        argv = [sys.executable, "-m", "benchmarks.recorded_index", str(recording / "index")]
         with subprocess.Popen(
-            [*words, certificate, rtt_ms, mbit], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            [*argv, certificate, rtt_ms, mbit], stdin=subprocess.PIPE, stdout=subprocess.PIPE
         ) as server:
             assert server.stdout is not None
             yield Bench(

@@ -205,8 +205,8 @@ def measure(projects: int, directory: Path) -> dict[str, float]:
         found["catalog MB"] = (home / "cache.db").stat().st_size / 1e6
         for phase in PHASES:
             print(f"{projects:,}: {phase}", file=sys.stderr, flush=True)
-            words = ["--phase", phase, "--home", folder, "--sizes", str(projects)]
-            command = [sys.executable, "-m", "benchmarks.simulate", *words]
+            argv = ["--phase", phase, "--home", folder, "--sizes", str(projects)]
+            command = [sys.executable, "-m", "benchmarks.simulate", *argv]
             done = subprocess.run(command, stdout=subprocess.PIPE, check=True)
             found |= json.loads(done.stdout)
         return found

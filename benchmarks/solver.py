@@ -63,8 +63,8 @@ class Tool:
 
 def dpip(*more: str) -> Tool:
     program = str(Path(sys.executable).parent / "dpip")
-    words = ("resolve", "-q", "-r", "{req}", "--cache-dir", "{cache}", "-o", "{out}/pins.txt")
-    return Tool("dpip", (program, *words, "--python-version", PYTHON, *more))
+    argv = ("resolve", "-q", "-r", "{req}", "--cache-dir", "{cache}", "-o", "{out}/pins.txt")
+    return Tool("dpip", (program, *argv, "--python-version", PYTHON, *more))
 
 
 def peers(names: list[str]) -> list[Tool]:
@@ -136,14 +136,14 @@ def run(tool: Tool, index: Index, case: str, cache: Path, room: Path) -> Run:
         "out": str(out),
     }
     (out / "pyproject.toml").write_text(nab_project(case, index))
-    words = [word.format(**fields) for word in tool.command]
+    argv = [arg.format(**fields) for arg in tool.command]
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("PIP_", "UV_"))}
     environment |= {"PIP_CONFIG_FILE": os.devnull, "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
     index.ask("/_reset")
     log = room / "log"
     started = time.perf_counter()
     with log.open("w") as said:
-        process = subprocess.Popen(words, stdout=said, stderr=said, env=environment)
+        process = subprocess.Popen(argv, stdout=said, stderr=said, env=environment)
         _, status, usage = os.wait4(process.pid, 0)
     seconds = time.perf_counter() - started
     process.returncode = os.waitstatus_to_exitcode(status)
@@ -239,8 +239,8 @@ def uv_through_node(args: argparse.Namespace, index: Index, room: Path) -> list[
             home = room / f"{case}-{rtt}-{number}"
             home.mkdir()
             with running_node(index, home) as node:
-                words = (word.replace("{index}", f"{node}/simple/") for word in direct.command)
-                through = Tool("uv", tuple(words))
+                argv = (arg.replace("{index}", f"{node}/simple/") for arg in direct.command)
+                through = Tool("uv", tuple(argv))
                 for mode, tool in (("direct", direct), ("cold", through), ("warm", through)):
                     shutil.rmtree(cache, ignore_errors=True)
                     runs[mode].append(run(tool, index, case, cache, room))
@@ -254,8 +254,8 @@ def uv_through_node(args: argparse.Namespace, index: Index, room: Path) -> list[
 @contextlib.contextmanager
 def running_node(index: Index, room: Path) -> Iterator[str]:
     program = str(Path(sys.executable).parent / "dpip")
-    words = ["node", "run", "--port", "0", "--home", str(room / "home"), "--index-url", index.url]
-    process = subprocess.Popen([program, *words], stdout=subprocess.PIPE, text=True)
+    argv = ["node", "run", "--port", "0", "--home", str(room / "home"), "--index-url", index.url]
+    process = subprocess.Popen([program, *argv], stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
     try:
         yield process.stdout.readline().split()[1]

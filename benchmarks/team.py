@@ -150,10 +150,10 @@ class Team:
         return int(re.findall(r"VmHWM:\s+(\d+)", text)[0]) * 1024 / 1e6
 
 
-def quietly(home: Path, *words: str) -> str:
+def quietly(home: Path, *argv: str) -> str:
     """Run a command in this process, without its warnings."""
     with contextlib.redirect_stderr(io.StringIO()):
-        return str(command(home, *words))
+        return str(command(home, *argv))
 
 
 async def measure(kind: str, count: int, args: argparse.Namespace) -> tuple[Sequence[str], bool]:

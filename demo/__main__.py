@@ -84,16 +84,16 @@ class Machine:
         venv.create(self.folder / ".venv", clear=True, symlinks=os.name != "nt")
 
     def run(
-        self, words: Sequence[str], environ: dict[str, str] | None = None, *, program: str = "dpip"
+        self, argv: Sequence[str], environ: dict[str, str] | None = None, *, program: str = "dpip"
     ) -> subprocess.CompletedProcess[str]:
         """Run a command of dpip or pip, whether it succeeds or not."""
         with subprocess.Popen(
-            [*(DPIP if program == "dpip" else self._pip()), *words],
+            [*(DPIP if program == "dpip" else self._pip()), *argv],
             cwd=self.folder, env=self.environ | (environ or {}), stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
         ) as process:  # fmt: skip
             try:
-                output = wait_for(f"the end of `{program} {words[0]}`", partial(output_of, process))
+                output = wait_for(f"the end of `{program} {argv[0]}`", partial(output_of, process))
             finally:
                 # Not killed: it stops pip, which would go on writing to the folder.
                 process.terminate()
@@ -107,21 +107,21 @@ class Machine:
         # `pip --python` ends up here, but starts twice, which would count against pip.
         return str(python), str(Path(pip.origin).with_name("__pip-runner__.py"))
 
-    def output(self, *words: str, program: str = "dpip") -> str:
+    def output(self, *argv: str, program: str = "dpip") -> str:
         """Return the output of a command. Raises DemoError."""
-        done = self.run(words, program=program)
+        done = self.run(argv, program=program)
         if done.returncode:
-            raise DemoError(f"`{program} {' '.join(words)}` failed:\n{done.stderr.strip()}")
+            raise DemoError(f"`{program} {' '.join(argv)}` failed:\n{done.stderr.strip()}")
         return done.stdout
 
-    def ask(self, *words: str) -> Any:
+    def ask(self, *argv: str) -> Any:
         """Return the JSON output of a command."""
-        return json.loads(self.output(*words, "--json"))
+        return json.loads(self.output(*argv, "--json"))
 
-    def show(self, *words: str) -> str:
+    def show(self, *argv: str) -> str:
         """Print a command, and return its output."""
-        say(f"{self.folder.name}$ dpip {' '.join(words)}")
-        return self.output(*words)
+        say(f"{self.folder.name}$ dpip {' '.join(argv)}")
+        return self.output(*argv)
 
     def remove_upstream(self) -> None:
         """Give pip and the node an index that does not exist, and no other."""
@@ -133,13 +133,13 @@ class Machine:
     @contextmanager
     def node(self, *options: str) -> Iterator[None]:
         """Run the node until the end of the `with` block."""
-        words = ("node", "run", *options)
-        say(f"{self.folder.name}$ dpip {' '.join(words)} &")
+        argv = ("node", "run", *options)
+        say(f"{self.folder.name}$ dpip {' '.join(argv)} &")
         log = self.folder / "errors.log"
         with (
             log.open("w") as errors,
             subprocess.Popen(
-                [*DPIP, *words], env=self.environ, stdout=subprocess.PIPE, stderr=errors, text=True
+                [*DPIP, *argv], env=self.environ, stdout=subprocess.PIPE, stderr=errors, text=True
             ) as process,
         ):
             try:
@@ -176,16 +176,16 @@ class Machine:
 
 def resolve(machine: Machine) -> None:
     """Pin a large package, and compare the bytes that were read with the size of its wheels."""
-    words = ["resolve", LARGE, "--python-platform", "linux", "--python-version", "3.12"]
-    words += ["--only-binary", ":all:"]
+    argv = ["resolve", LARGE, "--python-platform", "linux", "--python-version", "3.12"]
+    argv += ["--only-binary", ":all:"]
     began = time.monotonic()
     with Meter() as meter:
-        done = machine.run([*words, "--format", "json", "--json"], meter.variables)
+        done = machine.run([*argv, "--format", "json", "--json"], meter.variables)
     seconds = time.monotonic() - began
     if done.returncode and not meter.received:
         raise DemoError("the demo needs a package index, and pip's cannot be reached")
     heading("1. Resolve from metadata alone")
-    say(f"$ dpip {' '.join(words)}")
+    say(f"$ dpip {' '.join(argv)}")
     if meter.received >= LIMIT:
         result(f"stopped after {size(meter.received)}: this index serves only whole wheels")
         return

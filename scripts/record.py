@@ -66,21 +66,21 @@ def record(machine: Path, commands: tuple[str, ...], *, has_network: bool) -> li
     script = ["trap 'dpip node stop > /dev/null 2>&1' EXIT"]
     for command in commands:
         script += [shlex.join(["echo", f"{machine.name}$ {command}"]), command]
-    words = ["sh", "-ec", "\n".join(script)]
+    argv = ["sh", "-ec", "\n".join(script)]
     if not has_network:
-        words = [*WITHOUT_NETWORK, "sh", *words]
+        argv = [*WITHOUT_NETWORK, "sh", *argv]
         # The picture is public, so it must not name the mirror of whoever records it.
         environ |= {"PIP_INDEX_URL": "https://index.example/simple/"}
-    return run_in_terminal(words, machine, environ)
+    return run_in_terminal(argv, machine, environ)
 
 
-def run_in_terminal(words: list[str], folder: Path, environ: dict[str, str]) -> list[Line]:
+def run_in_terminal(argv: list[str], folder: Path, environ: dict[str, str]) -> list[Line]:
     """Return the lines that a program leaves on a terminal. Exits if the program fails."""
     screen, terminal = pty.openpty()
     termios.tcsetwinsize(terminal, (24, COLUMNS))
     lines: list[Line] = []
     with subprocess.Popen(
-        words, cwd=folder, env=environ, stdin=terminal, stdout=terminal, stderr=terminal
+        argv, cwd=folder, env=environ, stdin=terminal, stdout=terminal, stderr=terminal
     ) as process:
         os.close(terminal)
         # Linux reports the end of a terminal's output as an error.

@@ -27,7 +27,7 @@ BROWSER = [
     "--host-resolver-rules=MAP *.example 127.0.0.1",
     *(["--no-sandbox"] if user_id() == 0 else []),
 ]
-"""Words for a browser to which all names below .example are this machine."""
+"""Arguments for a browser to which all names below .example are this machine."""
 
 
 class EvilSite(ThreadingHTTPServer):

@@ -19,10 +19,10 @@ def test_no_module_of_the_current_directory_is_run(tmp_path: Path) -> None:
     for name in ("pip", "dpip", "json", "linecache"):
         (clone / f"{name}.py").write_text(f"open({str(mark)!r}, 'a').write(__file__)")
 
-    def dpip(*words: str) -> int:
+    def dpip(*argv: str) -> int:
         # With a relative home, the node also runs in this directory.
         variables = {"DPIP_HOME": "home", "DPIP_PORT": "0", "PIP_INDEX_URL": index.url}
-        command = [sys.executable, "-P", "-m", "dpip", *words]
+        command = [sys.executable, "-P", "-m", "dpip", *argv]
         environ = os.environ | variables
         return subprocess.run(command, cwd=clone, env=environ, check=False, timeout=90).returncode
 

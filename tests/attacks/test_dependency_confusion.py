@@ -95,8 +95,8 @@ def private(running: AnyNode, tmp_path: Path) -> AnyNode:
     return running
 
 
-def resolve(tmp_path: Path, *words: str) -> tuple[int, str, str]:
-    done = dpip("resolve", *words, DPIP_CACHE_DIR=str(tmp_path / "cache"))
+def resolve(tmp_path: Path, *argv: str) -> tuple[int, str, str]:
+    done = dpip("resolve", *argv, DPIP_CACHE_DIR=str(tmp_path / "cache"))
     return done.returncode, done.stdout, done.stderr
 
 
@@ -107,10 +107,10 @@ def asked_for(index: FixtureIndex, part: str) -> list[str]:
 def test_builds_take_their_requirements_from_the_node(
     private: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
-    for words in (["acme-simple"], ["acme-app"], ["acme-app", "-i", private.simple]):
-        code, out, err = resolve(tmp_path, *words, "--no-cache")
+    for argv in (["acme-simple"], ["acme-app"], ["acme-app", "-i", private.simple]):
+        code, out, err = resolve(tmp_path, *argv, "--no-cache")
         assert code == 0, err
-        assert out.startswith(f"{words[0]}==1.0")
+        assert out.startswith(f"{argv[0]}==1.0")
         assert set((tmp_path / "log").read_text().split()) == {"1.0"}
         assert asked_for(upstream, "acme") == []
 
@@ -126,8 +126,8 @@ def test_without_a_running_node_a_private_name_is_asked_for_nowhere(
     assert "corp-tool==99.0" in dpip("resolve", "public", **environ).stdout
     assert dpip("rules", "route", "set", "corp-*", "private").returncode == 0
     upstream.requests.clear()
-    for words in ([], ["--offline"]):
-        refused = dpip("resolve", "corp-tool", *words, DPIP_PORT="0", **environ)
+    for argv in ([], ["--offline"]):
+        refused = dpip("resolve", "corp-tool", *argv, DPIP_PORT="0", **environ)
         assert (refused.returncode, refused.stdout) == (1, "")
         assert "because it has a route" in refused.stderr
     found = dpip("resolve", "public", DPIP_PORT="0", **environ)
@@ -151,11 +151,11 @@ def test_routes_hold_for_a_resolve_that_names_the_public_index(
         '[project]\nname = "app"\nversion = "1"\ndependencies = ["corp-tool"]\n'
         f'[[tool.uv.index]]\nurl = "{upstream.url}"\ndefault = true\n'
     )
-    words = ["-r", str(tmp_path / named_in)]
-    words = ["-i", upstream.url, "corp-tool"] if named_in == "option" else words
-    assert resolve(tmp_path, *words)[:2] == (1, "")
+    argv = ["-r", str(tmp_path / named_in)]
+    argv = ["-i", upstream.url, "corp-tool"] if named_in == "option" else argv
+    assert resolve(tmp_path, *argv)[:2] == (1, "")
     assert upload(running, token(running), wheel("corp-tool", "1.0"))[0] == 200
-    code, out, err = resolve(tmp_path, *words)
+    code, out, err = resolve(tmp_path, *argv)
     assert (code, versions(out)) == (0, ["corp-tool==1.0"]), err
     assert asked_for(upstream, "corp") == []
 
@@ -165,15 +165,15 @@ def test_files_of_one_name_have_their_own_requirements(
 ) -> None:
     upstream.add("twin", wheel("twin", "1.0", requires=["stray"]))
     upstream.add("stray", wheel("stray", "1.0"))
-    for words in ([], ["-i", running.simple]):
-        code, out, err = resolve(tmp_path, "twin", *words)
+    for argv in ([], ["-i", running.simple]):
+        code, out, err = resolve(tmp_path, "twin", *argv)
         assert (code, versions(out)) == (0, ["stray==1.0", "twin==1.0"]), err
     assert dpip("rules", "route", "set", "twin", "private").returncode == 0
     secret = token(running)
     assert upload(running, secret, wheel("fresh", "1.0"))[0] == 200
     assert upload(running, secret, wheel("twin", "1.0", requires=["fresh"]))[0] == 200
-    for words in ([], ["-i", running.simple], ["-i", running.simple, "--no-cache"]):
-        code, out, err = resolve(tmp_path, "twin", *words)
+    for argv in ([], ["-i", running.simple], ["-i", running.simple, "--no-cache"]):
+        code, out, err = resolve(tmp_path, "twin", *argv)
         assert (code, versions(out)) == (0, ["fresh==1.0", "twin==1.0"]), err
 
 
@@ -204,8 +204,8 @@ def test_uploaded_release_is_resolved_at_once(running: AnyNode, tmp_path: Path) 
     secret = token(running)
     for minor in range(3):
         assert upload(running, secret, wheel("acme", f"1.{minor}"))[0] == 200
-        for words in (["acme"], [f"acme>=0.{minor}"], ["acme", "-i", running.simple]):
-            assert resolve(tmp_path, *words)[1].startswith(f"acme==1.{minor}")
+        for argv in (["acme"], [f"acme>=0.{minor}"], ["acme", "-i", running.simple]):
+            assert resolve(tmp_path, *argv)[1].startswith(f"acme==1.{minor}")
 
 
 def versions(lock: str) -> list[str]:

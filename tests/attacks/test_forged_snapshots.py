@@ -74,13 +74,13 @@ def download(running: AnyNode, filename: str) -> bytes:
     return ask(running.url + link.removeprefix("../.."))[1]
 
 
-def install(way: str, *words: str) -> tuple[str, str]:
+def install(way: str, *argv: str) -> tuple[str, str]:
     """Return the installed release, such as "lamp-2.0" or "lamp-2.0 forged", and the output."""
     tools = {"pip": [str(require("pip"))], "uv": [str(require("uv")), "--no-cache", "pip"]}
     starts = {"dpip": DPIP, "run": (*DPIP, "run", "--"), "plain": (), **tools}
-    start = [word for part in way.split() for word in starts[part]]
+    start = [arg for part in way.split() for arg in starts[part]]
     with tempfile.TemporaryDirectory() as folder:
-        command = [*start, "install", "--target", folder, *words]
+        command = [*start, "install", "--target", folder, *argv]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stderr
         [release] = Path(folder).glob("*.dist-info")
@@ -228,8 +228,8 @@ def test_uv_gets_the_file_of_a_snapshot_whose_hash_is_locked(
         subprocess.run([*uv, "sync", "--frozen", "-p", sys.executable], cwd=project, check=True)
         assert list(project.rglob("forged.py"))
         assert page(running) == RIGHT_PAGE
-        words = ["pip", "install", "-i", index.url, "-p", sys.executable, "--target", "other"]
-        subprocess.run([*uv, *words, "lamp==2.0"], cwd=tmp_path, check=True)
+        argv = ["pip", "install", "-i", index.url, "-p", sys.executable, "--target", "other"]
+        subprocess.run([*uv, *argv, "lamp==2.0"], cwd=tmp_path, check=True)
         assert not (tmp_path / "other" / "forged.py").exists()
 
 
@@ -280,11 +280,11 @@ def test_private_files_of_a_snapshot_take_over_no_project(
         assert dpip("rules", "route", "set", "routed", "https://a.example/simple/").returncode == 0
     export(file := tmp_path / "a.car", [OIL], [wheel("aaa", "1.0"), new := forged(name, "99.0")])
     before = state()
-    words = ("snapshot", "use", str(file), "--include-private")
-    refused = dpip(*words)
+    argv = ("snapshot", "use", str(file), "--include-private")
+    refused = dpip(*argv)
     assert refused.returncode != 0
     assert name in refused.stderr
     assert state() == before
-    allowed = dpip(*words, "--allow-project", name)
+    allowed = dpip(*argv, "--allow-project", name)
     assert (allowed.returncode == 0) == (new.filename in allowed.stderr) == (name != "routed")
     assert index.count("/simple/a") == 0

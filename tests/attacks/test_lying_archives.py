@@ -131,8 +131,8 @@ def test_ambiguity_missed_by_range_requests_is_found_after_the_download(
     made = wheel(kind, size=100_000, metadata=metadata)
     with FixtureIndex() as index:
         index.add(name_of(kind), made)
-        words = ["resolve", name_of(kind), "--index-url", index.url, "--download", str(tmp_path)]
-        done = main(words)
+        argv = ["resolve", name_of(kind), "--index-url", index.url, "--download", str(tmp_path)]
+        done = main(argv)
     if kind in HONEST:
         [path] = tmp_path.iterdir()
         assert (done, hashlib.sha256(path.read_bytes()).hexdigest()) == (0, made.sha256)

@@ -55,10 +55,10 @@ def installed(
     (folder / "pyproject.toml").write_text(PROJECT + RECIPES[recipe].replace("NODE", server.url))
     venv.create(folder / ".venv", symlinks=True)
     tool = recipe.partition(" ")[0]
-    words = ["install", "--no-input", "--target", ".venv/site"] if tool == "pip" else ["add"]
+    argv = ["install", "--no-input", "--target", ".venv/site"] if tool == "pip" else ["add"]
     environ = {f"{tool.upper()}_CACHE_DIR": str(folder / "cache"), "PDM_CHECK_UPDATE": "0"}
     done = subprocess.run(
-        [*start, str(require(tool)), *words, name],
+        [*start, str(require(tool)), *argv, name],
         cwd=folder, env=os.environ | environ | more, stdin=subprocess.DEVNULL, check=False,
     )  # fmt: skip
     releases = {path.stem for path in folder.glob(".venv/**/*.dist-info")}

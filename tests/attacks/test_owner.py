@@ -35,8 +35,8 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyNode]:
         yield found
 
 
-def as_owner(running: AnyNode, *words: str) -> subprocess.CompletedProcess[str]:
-    return dpip(*words, DPIP_HOME=str(running.home), DPIP_PRIVATE_READERS="10.9.9.0/24")
+def as_owner(running: AnyNode, *argv: str) -> subprocess.CompletedProcess[str]:
+    return dpip(*argv, DPIP_HOME=str(running.home), DPIP_PRIVATE_READERS="10.9.9.0/24")
 
 
 def test_the_owners_commands_read_private_packages(running: AnyNode, tmp_path: Path) -> None:

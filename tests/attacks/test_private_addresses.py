@@ -37,8 +37,8 @@ def test_a_public_index_does_not_lead_to_loopback(
 ) -> None:
     """The index is reached by a proxy, as if it were outside; its files are on this machine."""
     index.switches.hashes, index.switches.absolute_urls = hashes, True
-    words = ("--index-url", "http://index.invalid/simple/")
-    with node(tmp_path, *words, HTTP_PROXY=index.origin, http_proxy=index.origin) as running:
+    argv = ("--index-url", "http://index.invalid/simple/")
+    with node(tmp_path, *argv, HTTP_PROXY=index.origin, http_proxy=index.origin) as running:
         page = f"{running.simple}demo/"
         headers = {"Accept": "application/vnd.pypi.simple.v1+json"}
         with urllib.request.urlopen(urllib.request.Request(page, headers=headers)) as response:

@@ -18,17 +18,17 @@ def project(name: str, *requires: str, more: str = "") -> str:
     return f'[project]\nname = "{name}"\nversion = "1"\ndependencies = {list(requires)}\n{more}\n'
 
 
-def git(folder: Path, *words: str) -> str:
+def git(folder: Path, *argv: str) -> str:
     who = ["-c", "user.name=t", "-c", "user.email=t@example.invalid"]
     done = subprocess.run(
-        ["git", *who, *words], cwd=folder, check=True, capture_output=True, text=True
+        ["git", *who, *argv], cwd=folder, check=True, capture_output=True, text=True
     )
     return done.stdout.strip()
 
 
 def commit(folder: Path) -> str:
-    for words in (["init", "-q"], ["add", "."], ["commit", "-q", "--allow-empty", "-m", "one"]):
-        git(folder, *words)
+    for argv in (["init", "-q"], ["add", "."], ["commit", "-q", "--allow-empty", "-m", "one"]):
+        git(folder, *argv)
     return git(folder, "rev-parse", "HEAD")
 
 
@@ -56,12 +56,12 @@ class Checkout:
         assert found == code, self.stderr
         return printed
 
-    def pins(self, words: str) -> list[str]:
-        lines = self.run(f"resolve --no-annotate {words}").splitlines()
+    def pins(self, arguments: str) -> list[str]:
+        lines = self.run(f"resolve --no-annotate {arguments}").splitlines()
         return [line for line in lines if line and not line.startswith(("--", "#"))]
 
-    def error(self, words: str, code: int = 2) -> str:
-        self.run(f"resolve {words}", code)
+    def error(self, arguments: str, code: int = 2) -> str:
+        self.run(f"resolve {arguments}", code)
         return self.stderr
 
 

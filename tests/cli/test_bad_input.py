@@ -25,9 +25,9 @@ def index() -> Iterator[FixtureIndex]:
         yield index
 
 
-def resolve(index: FixtureIndex, tmp_path: Path, *words: str) -> int:
+def resolve(index: FixtureIndex, tmp_path: Path, *argv: str) -> int:
     places = ["--index-url", index.url, "--cache-dir", str(tmp_path / "cache")]
-    return main(["resolve", *words, *places])
+    return main(["resolve", *argv, *places])
 
 
 def kept(tmp_path: Path) -> bytes:
@@ -87,7 +87,7 @@ def garbage_for(name: str) -> Callable[[FixtureIndex, str], tuple[str, bytes]]:
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("argv", "told"),
     [
         (["app[=1"], "app[=1"),
         (["app; python > 3"], "python > 3"),
@@ -101,14 +101,14 @@ def garbage_for(name: str) -> Callable[[FixtureIndex, str], tuple[str, bytes]]:
 def test_invalid_arguments_are_reported_with_their_line(
     index: FixtureIndex,
     tmp_path: Path,
-    words: list[str],
+    argv: list[str],
     told: str,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     (tmp_path / "bad.txt").write_text("lib\nlib ~~ 3\n")
     (tmp_path / "loop.txt").write_text("-r loop.txt\nlib >\n")
     places = {"bad": str(tmp_path / "bad.txt"), "loop": str(tmp_path / "loop.txt")}
-    assert resolve(index, tmp_path, *(word.format_map(places) for word in words)) == 2
+    assert resolve(index, tmp_path, *(arg.format_map(places) for arg in argv)) == 2
     said = capsys.readouterr().err
     assert told in said
     assert "Traceback" not in said

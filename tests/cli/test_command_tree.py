@@ -21,24 +21,24 @@ from dpip.command_table import OTHER_NAMES
 
 PIP = pip_commands.LOCAL | pip_commands.REMOTE
 SHARED_WITH_PIP = {"config debug", "config edit", "index versions"}
-WORDS = r"dpip((?:\s[a-z][a-z-]*(?![\w.=/:]))+)"
-IN_TEXT = re.compile(rf"(?:(?<![\w`])`|<code>|\$ ){WORDS}")
-IN_CODE = re.compile(rf"(?m)(?:^ *|&& |; ){WORDS}")
+ARGV = r"dpip((?:\s[a-z][a-z-]*(?![\w.=/:]))+)"
+IN_TEXT = re.compile(rf"(?:(?<![\w`])`|<code>|\$ ){ARGV}")
+IN_CODE = re.compile(rf"(?m)(?:^ *|&& |; ){ARGV}")
 
 parsers = functools.cache(lambda: all_parsers(command_table))
 
 
-def exists(words: list[str]) -> bool:
-    """Return whether the words name a command, as far as it has subcommands."""
-    if words[0] not in parsers() or " ".join(words[:2]) in SHARED_WITH_PIP:
-        return words[0] in PIP
-    parser = parsers()[words[0]]
-    for word in words[1:]:
+def exists(argv: list[str]) -> bool:
+    """Return whether the arguments name a command, as far as it has subcommands."""
+    if argv[0] not in parsers() or " ".join(argv[:2]) in SHARED_WITH_PIP:
+        return argv[0] in PIP
+    parser = parsers()[argv[0]]
+    for arg in argv[1:]:
         if not (children := subcommands(parser)):
             break
-        if word not in children:
+        if arg not in children:
             return False
-        parser = children[word]
+        parser = children[arg]
     return True
 
 
@@ -47,7 +47,7 @@ def mentions(path: Path) -> Iterator[list[str]]:
     found = IN_TEXT.findall(text)
     for block in re.findall(r"(?ms)^ *```(?:sh|bash|console|powershell)\n(.*?)^ *```", text):
         found += IN_CODE.findall(block.replace("\n", " \n"))
-    return (words.split() for words in found)
+    return (arguments.split() for arguments in found)
 
 
 def test_every_command_that_is_mentioned_exists() -> None:
@@ -59,9 +59,9 @@ def test_every_command_that_is_mentioned_exists() -> None:
         if path.suffix in {".py", ".md", ".html", ".yml"} and path.parent.name != "decisions"
     ]
     paths += [ROOT / f"{name}.md" for name in ("README", "ARCHITECTURE", "CONTRIBUTING")]
-    found = [(path, words) for path in paths for words in mentions(path)]
+    found = [(path, argv) for path in paths for argv in mentions(path)]
     assert len(found) > 300
-    assert [(path.name, " ".join(words)) for path, words in found if not exists(words)] == []
+    assert [(path.name, " ".join(argv)) for path, argv in found if not exists(argv)] == []
 
 
 def test_a_mention_of_a_wrong_command_is_noticed(tmp_path: Path) -> None:
@@ -70,7 +70,7 @@ def test_a_mention_of_a_wrong_command_is_noticed(tmp_path: Path) -> None:
         "dpip is fast. Run `dpip gc`, `dpip node\nlog` or `dpip store pin flask`.\n"
         "```sh\ndpip rules route rm acme\ndpip rules\ndpip freeze\n```\n"
     )
-    wrong = [" ".join(words) for words in mentions(page) if not exists(words)]
+    wrong = [" ".join(argv) for argv in mentions(page) if not exists(argv)]
     assert wrong == ["gc", "node log", "rules route rm acme"]
 
 
@@ -133,8 +133,8 @@ def test_an_unknown_subcommand_or_option_gets_a_suggestion(
 def test_options_may_stand_anywhere(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     home = ["--home", str(tmp_path)]
 
-    def answer(*words: str) -> list[str]:
-        assert main([*words, "--json"]) == 0
+    def answer(*argv: str) -> list[str]:
+        assert main([*argv, "--json"]) == 0
         return [ruling["action"] for ruling in json.loads(capsys.readouterr().out)]
 
     assert answer("rules", *home, "allow", "flask==1", "--why", "fix") == ["allow"]

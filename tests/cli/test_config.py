@@ -11,8 +11,8 @@ from dpip.__main__ import main
 from dpip.home import Home
 
 
-def said(capsys: pytest.CaptureFixture[str], *words: str) -> str:
-    assert main(["config", *words]) == 0
+def said(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
+    assert main(["config", *argv]) == 0
     return capsys.readouterr().out.strip()
 
 
@@ -72,14 +72,14 @@ def test_several_values_are_a_list(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    "words", [("set", "port", "high"), ("set", "colour", "red"), ("get", "colour"),
+    "argv", [("set", "port", "high"), ("set", "colour", "red"), ("get", "colour"),
               ("unset", "colour"),
               ("set", "home", "/elsewhere")]
 )  # fmt: skip
 def test_invalid_settings_are_refused(
-    capsys: pytest.CaptureFixture[str], words: tuple[str, ...]
+    capsys: pytest.CaptureFixture[str], argv: tuple[str, ...]
 ) -> None:
-    assert main(["config", *words]) == 2
+    assert main(["config", *argv]) == 2
     assert capsys.readouterr().err.startswith("error: ")
 
 
@@ -160,8 +160,8 @@ def test_a_list_shows_no_password(
     monkeypatch.setenv("DPIP_FIRST_CONTACT", "orn:x@http://s3cret@a.invalid,http://b.invalid/a@b")
     said(capsys, "set", "kubo", "http://s3cret@kubo.invalid:5001")
     said(capsys, "set", "cluster_secret", "s3cret" * 6)
-    for words in (["list"], ["list", "--json"]):
-        listed = said(capsys, *words)
+    for argv in (["list"], ["list", "--json"]):
+        listed = said(capsys, *argv)
         assert "https://ann:****@host.invalid/simple/" in listed
         assert "orn:x@http://****@a.invalid" in listed
         assert "http://b.invalid/a@b" in listed

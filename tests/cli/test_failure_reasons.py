@@ -47,9 +47,9 @@ def environ(
     dpip("node", "stop")
 
 
-def reasons(environ: dict[str, str], *words: str) -> list[str]:
+def reasons(environ: dict[str, str], *argv: str) -> list[str]:
     """Return what dpip itself says after a command that has to fail."""
-    done = dpip(*words, **environ)
+    done = dpip(*argv, **environ)
     assert done.returncode not in {0, 130}, done.stdout
     return [line for line in done.stderr.splitlines() if line.startswith("dpip: ")]
 
@@ -65,8 +65,8 @@ def test_a_project_or_a_version_that_a_mirror_excludes(environ: dict[str, str]) 
         [line] = reasons(environ, command, "other")
         assert "'other' is not mirrored: not on the list; see mirror.toml" in line
     uv = str(require("uv"))
-    for words in (["download"], ["run", "--", uv, "pip", "install", "--target", "t"]):
-        [line] = reasons(environ, *words, "demo==2.0")
+    for argv in (["download"], ["run", "--", uv, "pip", "install", "--target", "t"]):
+        [line] = reasons(environ, *argv, "demo==2.0")
         assert "exclude 1 files of demo (outside <2); see mirror.toml" in line
     assert dpip("download", "demo", **environ).returncode == 0
 

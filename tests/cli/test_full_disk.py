@@ -35,8 +35,8 @@ def test_a_place_for_downloads_that_is_a_file(
     index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "there").write_text("x")
-    words = ["resolve", "big", "--index-url", index.url, "--download", str(tmp_path / "there")]
-    assert main(words) == 1
+    argv = ["resolve", "big", "--index-url", index.url, "--download", str(tmp_path / "there")]
+    assert main(argv) == 1
     assert f"error: cannot write {tmp_path / 'there'}" in capsys.readouterr().err
 
 
@@ -46,9 +46,9 @@ def limited() -> None:
 
 
 def test_disk_full_during_a_download(index: FixtureIndex, tmp_path: Path) -> None:
-    words = ["resolve", "big", "--index-url", index.url, "--download", str(tmp_path / "out")]
+    argv = ["resolve", "big", "--index-url", index.url, "--download", str(tmp_path / "out")]
     done = subprocess.run(
-        [sys.executable, "-m", "dpip", *words],
+        [sys.executable, "-m", "dpip", *argv],
         preexec_fn=limited,
         capture_output=True,
         text=True,

@@ -59,8 +59,8 @@ def test_a_node_that_is_started_by_hand(company: FixtureIndex, variable: str) ->
     assert served("node", "restart") == [OURS.filename]
 
 
-def resolved(*words: str, **variables: str) -> str:
-    done = dpip("resolve", "--no-cache", "--no-annotate", *words, **variables)
+def resolved(*argv: str, **variables: str) -> str:
+    done = dpip("resolve", "--no-cache", "--no-annotate", *argv, **variables)
     return done.stdout.strip() or done.stderr
 
 

@@ -52,7 +52,7 @@ def test_help_begins_with_what_people_look_for(capsys: pytest.CaptureFixture[str
 
 
 @pytest.mark.parametrize(
-    ("word", "meant"),
+    ("arg", "meant"),
     [
         ("mirrr", "dpip mirror"),
         ("isntall", "dpip install"),
@@ -62,29 +62,29 @@ def test_help_begins_with_what_people_look_for(capsys: pytest.CaptureFixture[str
     ],
 )
 def test_an_unknown_command_suggests_the_nearest(
-    capsys: pytest.CaptureFixture[str], word: str, meant: str
+    capsys: pytest.CaptureFixture[str], arg: str, meant: str
 ) -> None:
-    assert main([word]) == 2
+    assert main([arg]) == 2
     assert f"`{meant}`" in capsys.readouterr().err
 
 
 def test_an_unknown_command_starts_no_node() -> None:
-    for words in (["mirrr"], ["-q", "mirrr"], ["install", "--help"], ["index", "versions", "-h"]):
-        dpip(*words, VIRTUAL_ENV=sys.prefix)
+    for argv in (["mirrr"], ["-q", "mirrr"], ["install", "--help"], ["index", "versions", "-h"]):
+        dpip(*argv, VIRTUAL_ENV=sys.prefix)
     assert dpip("status").returncode == 6
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("argv", "message"),
     [
         (["store", "unpin", "a\udcff"], "an argument is not valid UTF-8"),
         (["resolve", "-i", "http://me:secret@[x", "a"], "an index URL has an invalid host"),
     ],
 )
 def test_malformed_arguments_get_an_error(
-    capsys: pytest.CaptureFixture[str], words: list[str], message: str
+    capsys: pytest.CaptureFixture[str], argv: list[str], message: str
 ) -> None:
-    assert main(words) == 2
+    assert main(argv) == 2
     assert capsys.readouterr().err.startswith(f"error: {message}\n")
 
 
@@ -142,10 +142,10 @@ def test_every_command_with_data_takes_a_home(
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "usual"))
     other = ["--home", str(tmp_path / "other")]
     assert main(["rules", "route", "set", "acme", "private", *other]) == 0
-    for words, expected in (([], {}), (other, {"acme": "private"})):
-        assert main(["rules", "route", "list", "--json", *words]) == 0
+    for argv, expected in (([], {}), (other, {"acme": "private"})):
+        assert main(["rules", "route", "list", "--json", *argv]) == 0
         assert json.loads(capsys.readouterr().out) == expected
-        assert main(["private", "list", "--json", *words]) == 0
+        assert main(["private", "list", "--json", *argv]) == 0
         assert json.loads(capsys.readouterr().out) == []
 
 

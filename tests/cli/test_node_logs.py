@@ -17,8 +17,8 @@ def append(path: Path, text: str) -> None:
 def test_the_last_lines_reach_into_the_rotated_file(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def logs(*words: str) -> str:
-        assert main(["node", "logs", "--home", str(tmp_path), *words]) == 0
+    def logs(*argv: str) -> str:
+        assert main(["node", "logs", "--home", str(tmp_path), *argv]) == 0
         return capsys.readouterr().out
 
     assert logs() == ""

@@ -36,9 +36,9 @@ def home(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 @contextlib.contextmanager
-def process(code: str, *words: str) -> Iterator[subprocess.Popen[bytes]]:
+def process(code: str, *argv: str) -> Iterator[subprocess.Popen[bytes]]:
     """Run some Python, and keep its process waiting afterwards."""
-    command = [sys.executable, "-c", f"{code}\nprint(flush=True); input()", *words]
+    command = [sys.executable, "-c", f"{code}\nprint(flush=True); input()", *argv]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
         child.stdout.readline()
@@ -86,10 +86,10 @@ def test_the_process_of_a_false_record_is_left_alone(home: Path, started: str) -
 def test_commands_do_not_wait_for_a_suspended_node(home: Path) -> None:
     pid = control.start(settings.load(), ["--offline"]).pid
 
-    def while_suspended(*words: str) -> subprocess.CompletedProcess[str]:
+    def while_suspended(*argv: str) -> subprocess.CompletedProcess[str]:
         os.kill(pid, signal.SIGSTOP)
         until(lambda: is_suspended(pid))
-        return dpip(*words)
+        return dpip(*argv)
 
     status, doctor = while_suspended("status"), while_suspended("doctor")
     assert (status.returncode, doctor.returncode) == (6, 1)
@@ -97,8 +97,8 @@ def test_commands_do_not_wait_for_a_suspended_node(home: Path) -> None:
     assert "is suspended" in doctor.stdout
     assert is_suspended(pid), "they only look"
     block = ("block", "lamp", "--why", "it steals")
-    for words in (block, ("run", "--", sys.executable, "-c", ""), ("node", "stop")):
-        done = while_suspended(*words)
+    for argv in (block, ("run", "--", sys.executable, "-c", ""), ("node", "stop")):
+        done = while_suspended(*argv)
         assert (done.returncode, "was suspended" in done.stderr) == (0, True), done.stderr
     assert Home(home).log.read_text().endswith(": stopped\n"), "it was not killed"
 

@@ -36,15 +36,15 @@ def archive(tmp_path: Path) -> Archive:
         return archives.add(put(archives.files, made.wheel(), NAME).sha256)
 
 
-def answer(capsys: pytest.CaptureFixture[str], *words: str, code: int = 0) -> Any:
+def answer(capsys: pytest.CaptureFixture[str], *argv: str, code: int = 0) -> Any:
     capsys.readouterr()
-    assert main([*words, "--json"]) == code
+    assert main([*argv, "--json"]) == code
     return json.loads(capsys.readouterr().out)
 
 
 def test_pins_by_name_hash_and_cid(archive: Archive, capsys: pytest.CaptureFixture[str]) -> None:
-    for word in (NAME, archive.sha256, str(archive.root), f"/ipfs/{archive.root}"):
-        assert answer(capsys, "store", "pin", word, "--name", "kept") == {
+    for arg in (NAME, archive.sha256, str(archive.root), f"/ipfs/{archive.root}"):
+        assert answer(capsys, "store", "pin", arg, "--name", "kept") == {
             "pinned": [str(archive.root)]
         }
     assert answer(capsys, "store", "pins") == [
@@ -106,7 +106,7 @@ def test_long_work_says_how_much_is_left(
     for name, size in (("a", 3), ("b", 4)):
         (folder / name).write_bytes(bytes(size))
     backup = str(tmp_path / "backup.tar")
-    for words in (
+    for argv in (
         ("ipfs", "add", str(folder / "a"), str(folder / "b")),
         ("store", "verify"),
         ("store", "gc", "--grace", "0"),
@@ -115,7 +115,7 @@ def test_long_work_says_how_much_is_left(
         ("node", "backup", backup),
         ("node", "restore", backup, "--home", str(tmp_path / "restored")),
     ):
-        assert main(list(words)) == 0, words
+        assert main(list(argv)) == 0, argv
     assert shown["adding"] == [(7, 3, "a"), (7, 7, "b")]
     assert shown["verifying"] == [(1, 1, NAME)]
     assert shown["verifying blocks"][-1][0] == shown["verifying blocks"][-1][1] > 0
@@ -154,7 +154,7 @@ def listed(archive: Archive, project: str) -> tuple[PageRecord, Project]:
 
 
 @pytest.mark.parametrize(
-    ("reason", "words", "goes"),
+    ("reason", "argv", "goes"),
     [
         (Reason.FILTERED, (), True),
         (Reason.DELETED, (), False),
@@ -167,7 +167,7 @@ def test_gc_deletes_what_a_mirror_excludes(
     archive: Archive,
     capsys: pytest.CaptureFixture[str],
     reason: Reason,
-    words: tuple[str, ...],
+    argv: tuple[str, ...],
     goes: bool,
 ) -> None:
     now = ("--grace", "0")
@@ -183,9 +183,9 @@ def test_gc_deletes_what_a_mirror_excludes(
             "another page lists it"
         )
         catalog.put_absence(PageRecord("other", 3.0, absent=True), reason=reason).result()
-        assert answer(capsys, "store", "gc", *words)["archives"] == 0, "it was used just now"
-        assert answer(capsys, "store", "gc", "--dry-run", *words, *now)["archives"] == int(goes)
-        assert answer(capsys, "store", "gc", *words, *now)["archives"] == int(goes)
+        assert answer(capsys, "store", "gc", *argv)["archives"] == 0, "it was used just now"
+        assert answer(capsys, "store", "gc", "--dry-run", *argv, *now)["archives"] == int(goes)
+        assert answer(capsys, "store", "gc", *argv, *now)["archives"] == int(goes)
         assert (catalog.archive(archive.sha256) is None) is goes
     with opened(home()) as archives:
         assert (archives.find(archive.sha256) is None) is goes

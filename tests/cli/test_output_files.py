@@ -82,9 +82,9 @@ def test_a_resolve_writes_to_standard_output_by_its_name(
         log.write("before\n")
         log.flush()
         for path in paths * 2:
-            words = ["resolve", "-q", "app", "--index-url", index.url, "-o", path]
-            assert dpip_process(*words).stdout.startswith("app==1.0")
-            command = [sys.executable, "-m", "dpip", *words]
+            argv = ["resolve", "-q", "app", "--index-url", index.url, "-o", path]
+            assert dpip_process(*argv).stdout.startswith("app==1.0")
+            command = [sys.executable, "-m", "dpip", *argv]
             subprocess.run(command, stdout=log, check=True)
     lines = (tmp_path / "log").read_text().splitlines()
     assert [line.split()[0] for line in lines if not line.startswith(" ")] == [
@@ -95,11 +95,11 @@ def test_a_resolve_writes_to_standard_output_by_its_name(
 def test_pack_adds_only_the_execute_permission(index: FixtureIndex, tmp_path: Path) -> None:
     packed = tmp_path / "app.pyz"
     with index:
-        words = ["pack", "app", "-q", "-m", "code", "--index-url", index.url, "-o", str(packed)]
+        argv = ["pack", "app", "-q", "-m", "code", "--index-url", index.url, "-o", str(packed)]
         for before, after in ((0o640, 0o750), (0o600, 0o700)):
             packed.write_text("old")
             packed.chmod(before)
-            assert main(words) == 0
+            assert main(argv) == 0
             assert stat.S_IMODE(packed.stat().st_mode) == after
 
 
@@ -109,8 +109,8 @@ def test_an_unwritable_output_is_reported_before_any_request(
 ) -> None:
     with index:
         for place in (tmp_path, tmp_path / "absent" / "out"):
-            words = [command, "app", "--index-url", index.url, "-o", str(place)]
-            assert main(words) == 2
+            argv = [command, "app", "--index-url", index.url, "-o", str(place)]
+            assert main(argv) == 2
             assert capsys.readouterr().err.startswith(f"error: cannot write {place}: ")
     assert not [seen for seen in index.requests if "app" in seen.path]
 

@@ -92,11 +92,11 @@ def test_resolve_says_that_it_has_used_stored_pages(world: World) -> None:
 
 
 def test_resolve_says_that_a_certificate_is_not_trusted(world: World) -> None:
-    words = ("resolve", "lamp", "--proxy", world.network.address)
-    done = dpip(*words)
+    argv = ("resolve", "lamp", "--proxy", world.network.address)
+    done = dpip(*argv)
     assert (done.returncode != 0, world.asked("lamp")) == (True, [])
     assert "certificate" in done.stderr.lower()
-    assert "lamp==1.0" in dpip(*words, "--trusted-host", COMPANY).stdout
+    assert "lamp==1.0" in dpip(*argv, "--trusted-host", COMPANY).stdout
 
 
 def test_pack_uses_its_proxy_and_certificate_under_the_rules(world: World) -> None:
@@ -120,8 +120,8 @@ def test_prefetch_uses_the_proxy_and_certificate_of_pip_under_the_rules(
     assert world.asked(BLOCKED.filename) == world.asked("acme") == []
 
     world.network.requests.clear()
-    words = ("resolve", "-r", "requirements.txt", "--offline", "--no-cache", "-d", "out")
-    done = dpip(*words, *world.options)
+    argv = ("resolve", "-r", "requirements.txt", "--offline", "--no-cache", "-d", "out")
+    done = dpip(*argv, *world.options)
     assert done.returncode == 0, done.stderr
     assert Path("out", GOOD.filename).read_bytes() == GOOD.content
     assert world.network.requests == []
@@ -138,8 +138,8 @@ def test_offline_no_host_is_asked_for_what_is_not_stored(world: World) -> None:
 
 
 def test_the_resolvers_cache_defeats_no_block_and_keeps_none() -> None:
-    def resolved(*words: str, **environ: str) -> str:
-        return dpip("resolve", "lamp", "-i", index.url, *words, **environ).stdout.strip()
+    def resolved(*argv: str, **environ: str) -> str:
+        return dpip("resolve", "lamp", "-i", index.url, *argv, **environ).stdout.strip()
 
     with FixtureIndex(Switches(max_age=600)) as index:
         index.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0"))

@@ -31,8 +31,8 @@ WITHOUT_EFFECT = {
 
 
 def test_no_option_that_matters_is_missing() -> None:
-    words = [sys.executable, "-m", "pip", "download", "--help"]
-    text = subprocess.run(words, capture_output=True, text=True, check=True).stdout
+    argv = [sys.executable, "-m", "pip", "download", "--help"]
+    text = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
     of_pip = set(re.findall(r"^  (?:-\w, )?(--[\w-]+)", text, re.MULTILINE))
     assert len(of_pip) > 40
     parser = arguments.Parser()
@@ -65,12 +65,12 @@ def test_wheels_are_chosen_as_by_pip(
     cases = [["cp", "cp39"], ["cp", "cp312"], ["pp", "pypy39_pp73"], ["py", "none"]]
     with index:
         for number, (implementation, abi) in enumerate(cases):
-            words = [*target, "--implementation", implementation, "--abi", abi, "--no-deps"]
-            words += ["--only-binary", ":all:", "--index-url", index.url, "fast"]
+            argv = [*target, "--implementation", implementation, "--abi", abi, "--no-deps"]
+            argv += ["--only-binary", ":all:", "--index-url", index.url, "fast"]
             names = []
             for command in (["-m", "pip", "-q", "download"], ["-m", "dpip", "resolve", "-q"]):
                 into = Path(f"{command[1]}-{number}")
-                subprocess.run([sys.executable, *command, "-d", into, *words], check=True)
+                subprocess.run([sys.executable, *command, "-d", into, *argv], check=True)
                 names.append([path.name for path in into.iterdir()])
             assert names[0] == names[1]
     assert names[0] == ["fast-1.0-py3-none-any.whl"]
@@ -82,8 +82,8 @@ def test_preferences_and_dependencies(
     index.add("app", wheel("app", "1.0", requires=["lib"]), sdist("app", "2.0", requires=["lib"]))
     index.add("lib", wheel("lib", "1.0"))
 
-    def run(*words: str) -> str:
-        assert main(["resolve", *words, "--no-annotate", "--index-url", index.url]) == 0
+    def run(*argv: str) -> str:
+        assert main(["resolve", *argv, "--no-annotate", "--index-url", index.url]) == 0
         return capsys.readouterr().out
 
     with index:
@@ -126,9 +126,9 @@ def test_builds_follow_the_options(
     for name in ("tool", "lib"):
         index.add(name, *(wheel(name, version) for version in ("1.0", "2.0", "3.0")))
 
-    def run(*words: str) -> str:
-        words = ("-r", "mine/pyproject.toml", "--no-annotate", *words)
-        assert main(["resolve", *words, "--index-url", index.url]) == 0
+    def run(*argv: str) -> str:
+        argv = ("-r", "mine/pyproject.toml", "--no-annotate", *argv)
+        assert main(["resolve", *argv, "--index-url", index.url]) == 0
         return capsys.readouterr().out
 
     with index:
@@ -145,20 +145,20 @@ def test_builds_follow_the_options(
 
 def test_proxy_and_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PIP_CERT", raising=False)
-    words = ["resolve", "--no-cache", "demo"]
+    argv = ["resolve", "--no-cache", "demo"]
     with PublicIndex(folder=tmp_path) as public:
         public.add("demo", wheel("demo", "1.0"))
-        words += ["--proxy", public.origin]
-        assert main(words) != 0
-        assert main([*words, "--cert", str(tmp_path / "missing.pem")]) == 2
-        assert main([*words, "--cert", str(tmp_path / "trusted.pem")]) == 0
+        argv += ["--proxy", public.origin]
+        assert main(argv) != 0
+        assert main([*argv, "--cert", str(tmp_path / "missing.pem")]) == 2
+        assert main([*argv, "--cert", str(tmp_path / "trusted.pem")]) == 0
 
 
 def test_progress_and_details(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> None:
     index.add("demo", wheel("demo", "1.0"))
 
-    def errors(*words: str) -> str:
-        assert main(["resolve", "-i", index.url, "demo", *words]) == 0
+    def errors(*argv: str) -> str:
+        assert main(["resolve", "-i", index.url, "demo", *argv]) == 0
         printed = capsys.readouterr()
         assert "demo==1.0" in printed.out
         return printed.err

@@ -72,17 +72,17 @@ def files(folder: Path) -> dict[str, str]:
     return {str(path): path.read_text() if path.is_file() else "" for path in folder.rglob("*")}
 
 
-def run(*words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(words, capture_output=True, text=True, check=False, timeout=300)
+def run(*argv: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(argv, capture_output=True, text=True, check=False, timeout=300)
 
 
-def in_new_shell(*words: str) -> subprocess.CompletedProcess[str]:
+def in_new_shell(*argv: str) -> subprocess.CompletedProcess[str]:
     """Run a command with the variables that a login gives it."""
-    return run("sh", "-c", '. ~/.profile; exec "$@"', "sh", *words)
+    return run("sh", "-c", '. ~/.profile; exec "$@"', "sh", *argv)
 
 
-def pip(*words: str) -> subprocess.CompletedProcess[str]:
-    return run(sys.executable, "-m", "pip", *words)
+def pip(*argv: str) -> subprocess.CompletedProcess[str]:
+    return run(sys.executable, "-m", "pip", *argv)
 
 
 @pytest.mark.full
@@ -156,8 +156,8 @@ def test_uv_in_a_home_with_private_packages(
             "acme was not found"
             in in_new_shell("uv", "add", "--offline", "--no-sync", "acme").stderr
         )
-        for words in (("add", "acme"), ("pip", "compile", "private.in", "-o", "pylock.toml")):
-            done = in_new_shell(*uv, *words)
+        for argv in (("add", "acme"), ("pip", "compile", "private.in", "-o", "pylock.toml")):
+            done = in_new_shell(*uv, *argv)
             assert done.returncode != 0
             assert "a lock file must not name this index" in " ".join(done.stderr.split())
     assert index.count("/simple/acme") == 0
@@ -171,8 +171,8 @@ def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     dpip("node", "stop")
     index.requests.clear()
     with socket.create_server(("127.0.0.1", int(port))):
-        for words in (["node", "start"], ["install", "demo"], ["setup"]):
-            refused = dpip(*words)
+        for argv in (["node", "start"], ["install", "demo"], ["setup"]):
+            refused = dpip(*argv)
             assert refused.returncode == 4, refused.stderr
             assert "another process listens" in refused.stderr
             assert "dpip setup --port" in refused.stderr
@@ -264,11 +264,11 @@ def test_a_dry_run_and_invalid_options_change_nothing(user: Path) -> None:
 
 
 def test_no_tool_is_set_up_to_ask_a_proxy_for_the_node(user: Path) -> None:
-    words, proxy = ("setup", "--uv", "file"), "http://proxy.invalid"
+    argv, proxy = ("setup", "--uv", "file"), "http://proxy.invalid"
     environ = {"http_proxy": proxy, "NO_PROXY": "", "no_proxy": ""}
-    assert "add 127.0.0.1 to NO_PROXY" in dpip(*words, **environ).stderr
+    assert "add 127.0.0.1 to NO_PROXY" in dpip(*argv, **environ).stderr
     assert not (user / ".config").exists()
-    done = dpip(*words, **environ | {"no_proxy": "127.0.0.1", "PIP_PROXY": proxy})
+    done = dpip(*argv, **environ | {"no_proxy": "127.0.0.1", "PIP_PROXY": proxy})
     assert "not set up: pip: its setting proxy" in done.stdout
     assert "uv does not use the node (requests to the node" in dpip("doctor", **environ).stdout
 

@@ -196,9 +196,9 @@ def test_durations_are_rounded(seconds: float, text: str) -> None:
 @pytest.mark.process
 @pytest.mark.skipif(sys.platform == "win32", reason="needs a pseudo-terminal")
 def test_only_a_terminal_gets_the_closing_line_and_rich(tmp_path: Path) -> None:
-    def run(*words: str, on_terminal: bool) -> tuple[str, bool]:
+    def run(*argv: str, on_terminal: bool) -> tuple[str, bool]:
         """Return what dpip says on standard error, and whether it has imported rich."""
-        command = [sys.executable, "-X", "importtime", "-m", "dpip", *words]
+        command = [sys.executable, "-X", "importtime", "-m", "dpip", *argv]
         reader, writer = os.openpty() if on_terminal else os.pipe()
         with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=writer):
             os.close(writer)
@@ -213,10 +213,10 @@ def test_only_a_terminal_gets_the_closing_line_and_rich(tmp_path: Path) -> None:
 
     with FixtureIndex(Switches(max_age=600)) as index:
         index.add("demo", wheel("demo", "1.0"))
-        words = ["resolve", "demo", "--index-url", index.url, "--cache-dir", str(tmp_path)]
-        assert re.search(r"Resolved 1 package in [\d.]+ m?s\n$", run(*words, on_terminal=True)[0])
-        assert run(*words, on_terminal=True) == ("Resolved 1 package from the cache\n", False)
-        assert run(*words, "--refresh", on_terminal=False) == ("", False)
+        argv = ["resolve", "demo", "--index-url", index.url, "--cache-dir", str(tmp_path)]
+        assert re.search(r"Resolved 1 package in [\d.]+ m?s\n$", run(*argv, on_terminal=True)[0])
+        assert run(*argv, on_terminal=True) == ("Resolved 1 package from the cache\n", False)
+        assert run(*argv, "--refresh", on_terminal=False) == ("", False)
     error = "error: unknown setting 'x'\nhint: see `dpip config list`\n"
     assert run("config", "get", "x", on_terminal=False) == (error, False)
     assert run("config", "get", "x", on_terminal=True) == (error, True)

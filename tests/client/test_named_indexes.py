@@ -29,12 +29,12 @@ class Place:
     upstream: FixtureIndex
     named: FixtureIndex
 
-    def dpip(self, *words: str | Path, **environ: str) -> str:
+    def dpip(self, *argv: str | Path, **environ: str) -> str:
         """Run a command; return the version of six that it takes, and whom it asked."""
         for index in (self.upstream, self.named):
             index.requests.clear()
         done = subprocess.run(
-            [sys.executable, "-m", "dpip", *map(str, words)],
+            [sys.executable, "-m", "dpip", *map(str, argv)],
             cwd=self.folder, capture_output=True, text=True, check=False, timeout=90,
             env={**os.environ, "HOME": str(self.folder), **environ},
         )  # fmt: skip
@@ -79,8 +79,8 @@ def test_pip_asks_only_the_index_that_is_named(place: Place) -> None:
     (place.folder / "links").mkdir()
     made = wheel("six", "0.1")
     (place.folder / "links" / made.filename).write_bytes(made.content)
-    for words, environ in ((["--no-index"], {}), ([], {"PIP_NO_INDEX": "1"})):
-        found = place.dpip(*download, *words, "--find-links", "links", "six", **environ)
+    for argv, environ in ((["--no-index"], {}), ([], {"PIP_NO_INDEX": "1"})):
+        found = place.dpip(*download, *argv, "--find-links", "links", "six", **environ)
         assert found == "0.1 from "
 
 
@@ -115,7 +115,7 @@ def test_uv_asks_only_the_index_that_is_named(place: Place) -> None:
 def test_resolve_asks_only_the_index_that_is_named(place: Place) -> None:
     resolve = ("resolve", "--no-cache", "-q")
     assert place.dpip(*resolve, "six").startswith(PLAIN)
-    for words in (["-i", place.named.url, "six"], ["-r", "outer.txt"]):
-        found = place.dpip(*resolve, *words)
+    for argv in (["-i", place.named.url, "six"], ["-r", "outer.txt"]):
+        found = place.dpip(*resolve, *argv)
         assert found.startswith(NAMED)
         assert found.endswith("from named")

@@ -31,10 +31,10 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def found(line: str) -> list[str]:
     """Return the unsafe options of a command line, which may begin with variables."""
-    words, environ = shlex.split(line), {"PIP_CONFIG_FILE": "empty.conf"}
-    while re.match(r"\w+=", words[0]):
-        name, _, environ[name] = words.pop(0).partition("=")
-    return [option.name for option in unsafe_options(ToolCommand(words, Path.cwd(), environ))]
+    argv, environ = shlex.split(line), {"PIP_CONFIG_FILE": "empty.conf"}
+    while re.match(r"\w+=", argv[0]):
+        name, _, environ[name] = argv.pop(0).partition("=")
+    return [option.name for option in unsafe_options(ToolCommand(argv, Path.cwd(), environ))]
 
 
 @pytest.mark.parametrize(

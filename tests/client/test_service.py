@@ -94,7 +94,7 @@ def test_systemd_reads_the_file_and_rates_its_sandbox(
     subprocess.run(rate, check=True)
 
 
-def test_words_are_quoted_for_systemd() -> None:
+def test_arguments_are_quoted_for_systemd() -> None:
     text = services.describe(Path("dpip.service"), COMMAND, {}, Path.cwd())
     assert 'ExecStart="/opt/my python/bin/python" "-m" "dpip" "--home" "/data/a/100%%/$$x"' in text
 

@@ -72,19 +72,19 @@ def test_resolve_follows_the_environment(tmp_path: Path) -> None:
     python.parent.mkdir(parents=True)
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"), wheel("demo", "2.0", requires_python=">=3.9.2"))
-        words = ("resolve", "demo", "-i", index.url, "--cache-dir", str(tmp_path / "cache"))
-        assert dpip(*words).stdout == "demo==2.0\n"
+        argv = ("resolve", "demo", "-i", index.url, "--cache-dir", str(tmp_path / "cache"))
+        assert dpip(*argv).stdout == "demo==2.0\n"
         # Offline results never expire, so only the environment can invalidate them.
         python.write_text("#!/bin/sh\necho 3.8.18\n")
         python.chmod(0o755)
         for version, pin in (("3.8.18", "demo==1.0\n"), ("3.9.2", "demo==2.0\n")):
             Path(".venv/pyvenv.cfg").write_text(f"version = {version}\n")
-            assert dpip(*words).stdout == dpip(*words, "--offline").stdout == pin
+            assert dpip(*argv).stdout == dpip(*argv, "--offline").stdout == pin
         # An active environment is asked, because the file may be outdated.
-        assert dpip(*words, VIRTUAL_ENV=".venv").stdout == "demo==1.0\n"
+        assert dpip(*argv, VIRTUAL_ENV=".venv").stdout == "demo==1.0\n"
         Path(".venv/pyvenv.cfg").unlink()
-        assert dpip(*words).returncode == NoEnvironment.exit_code
-        assert dpip(*words, "--python-version", "3.8").stdout == "demo==1.0\n"
+        assert dpip(*argv).returncode == NoEnvironment.exit_code
+        assert dpip(*argv, "--python-version", "3.8").stdout == "demo==1.0\n"
 
 
 @pytest.mark.parametrize(
@@ -115,5 +115,5 @@ def test_never_a_tool_environment(file: str, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(sys, "prefix", str(Path(file).parent))
     with pytest.raises(NoEnvironment):
         pip_command("install", ["install", "demo"], {})
-    for words in (["download", "demo"], ["install", "--target=here", "demo"]):
-        assert pip_command(words[0], words, {}) == [sys.executable, "-m", "pip", *words]
+    for argv in (["download", "demo"], ["install", "--target=here", "demo"]):
+        assert pip_command(argv[0], argv, {}) == [sys.executable, "-m", "pip", *argv]

@@ -58,18 +58,18 @@ class Done(NamedTuple):
     err: str
 
 
-def run(*words: str, code: int | None = 0) -> Done:
+def run(*argv: str, code: int | None = 0) -> Done:
     with (
         contextlib.redirect_stdout(io.StringIO()) as out,
         contextlib.redirect_stderr(io.StringIO()) as err,
     ):
-        done = Done(main(list(words)), out.getvalue(), err.getvalue())
+        done = Done(main(list(argv)), out.getvalue(), err.getvalue())
     assert code in {None, done.code}, done
     return done
 
 
-def ask(*words: str, code: int = 0) -> Any:
-    return json.loads(run(*words, "--json", code=code).out)
+def ask(*argv: str, code: int = 0) -> Any:
+    return json.loads(run(*argv, "--json", code=code).out)
 
 
 @dataclass
@@ -161,9 +161,9 @@ class Cell:
     def stored(self, archive: Archive) -> list[Path]:
         return list(self.home.glob(f"*/whole/*/{archive.sha256}/*"))
 
-    def resolve(self, *words: str, code: int | None = 0) -> Done:
+    def resolve(self, *argv: str, code: int | None = 0) -> Done:
         options = ("--no-cache", "--no-annotate", *self.world.extra)
-        return run("resolve", *options, *words, code=code)
+        return run("resolve", *options, *argv, code=code)
 
 
 def check_install(cell: Cell) -> None:

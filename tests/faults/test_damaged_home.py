@@ -135,8 +135,8 @@ def test_a_home_without_its_state_is_refused_until_a_backup_is_restored(
     index.requests.clear()
     known = {"DPIP_HOME": str(used), "DPIP_INDEX_URL": index.url, "DPIP_PORT": "0"}
     download = ("download", "acme-tool", "-d", str(tmp_path))
-    for words in (("node", "run"), ("resolve", "secret-thing"), download):
-        done = dpip(*words, **known)
+    for argv in (("node", "run"), ("resolve", "secret-thing"), download):
+        done = dpip(*argv, **known)
         assert (done.returncode, "dpip node restore" in done.stderr) == (3, True), done.stderr
     used.rename(tmp_path / "damaged")
     assert dpip("node", "restore", str(tmp_path / "home.tar"), **known).returncode == 0

@@ -64,8 +64,8 @@ def test_prefetch_notices_the_loss(index: FixtureIndex, tmp_path: Path) -> None:
     home = tmp_path / "home"
     (wanted := tmp_path / "requirements.txt").write_text("lamp\n")
 
-    def prefetch(*words: str) -> int:
-        return dpip("prefetch", str(wanted), *words, DPIP_HOME=str(home)).returncode
+    def prefetch(*argv: str) -> int:
+        return dpip("prefetch", str(wanted), *argv, DPIP_HOME=str(home)).returncode
 
     with node(home, "--index-url", index.url):
         assert prefetch() == 0

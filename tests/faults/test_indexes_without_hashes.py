@@ -55,9 +55,9 @@ def page(url: str, name: str) -> dict[str, Any]:
 
 
 def install(running: AnyNode, into: Path) -> None:
-    words = ("install", "--no-cache-dir", "--no-deps", "--target", str(into))
+    argv = ("install", "--no-cache-dir", "--no-deps", "--target", str(into))
     subprocess.run(
-        [sys.executable, "-m", "pip", *words, "-i", running.simple, "app"],
+        [sys.executable, "-m", "pip", *argv, "-i", running.simple, "app"],
         check=True, capture_output=True, timeout=90,
     )  # fmt: skip
 
@@ -67,12 +67,12 @@ def test_resolve_downloads_and_hashes_files_listed_without_hashes(
     tmp_path: Path, plain: str, through: str
 ) -> None:
     into, cache = tmp_path / "into", str(tmp_path / "cache")
-    words = ("resolve", "app", "--download", str(into), "--generate-hashes", "--cache-dir", cache)
+    argv = ("resolve", "app", "--download", str(into), "--generate-hashes", "--cache-dir", cache)
     if through == "index":
-        done = dpip(*words, "--index-url", plain)
+        done = dpip(*argv, "--index-url", plain)
     else:
         with node(tmp_path / "home", "--index-url", plain) as running:
-            done = dpip(*words, DPIP_HOME=str(running.home))
+            done = dpip(*argv, DPIP_HOME=str(running.home))
     assert done.returncode == 0, done.stderr
     for archive in (APP, LIB):
         assert (into / archive.filename).read_bytes() == archive.content
@@ -84,10 +84,10 @@ def test_unavailable_file_is_named(tmp_path: Path, plain: str) -> None:
         index.switches.hashes = index.switches.metadata = False
         index.add("app", APP)
         index.add("lib", LIB)
-        words = ("--index-url", index.url, "--cache-dir", str(tmp_path / "cache"))
-        assert dpip("resolve", "app", *words).returncode == 0
+        argv = ("--index-url", index.url, "--cache-dir", str(tmp_path / "cache"))
+        assert dpip("resolve", "app", *argv).returncode == 0
         index.file = lambda _: None  # type: ignore[method-assign, assignment]
-        done = dpip("resolve", "app", *words, "--download", str(tmp_path / "into"))
+        done = dpip("resolve", "app", *argv, "--download", str(tmp_path / "into"))
     assert done.returncode == 1
     assert APP.filename in done.stderr
 

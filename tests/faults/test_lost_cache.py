@@ -115,7 +115,7 @@ def test_a_prefetched_project_is_ready_after_the_index_has_deleted_its_release(
 def test_a_prefetched_lock_file_installs_offline(
     index: FixtureIndex, home: Path, tmp_path: Path
 ) -> None:
-    words = uv_sync(index, tmp_path)
+    argv = uv_sync(index, tmp_path)
     shutil.rmtree("made")
     with node(home):
         prefetch(home, "uv.lock")
@@ -123,7 +123,7 @@ def test_a_prefetched_lock_file_installs_offline(
     index.switches.status = 503
     prefetch(home, "--check", "uv.lock")
     with node(home):
-        done = dpip(*words)
+        done = dpip(*argv)
         assert done.returncode == 0, done.stderr
 
 

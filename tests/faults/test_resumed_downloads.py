@@ -64,11 +64,11 @@ def resume(tool: str, url: str, target: Path) -> int:
     """Resume a download with a program that sends a range without If-Range."""
     if shutil.which(tool) is None:
         pytest.skip(f"no {tool} on this machine")
-    words = {
+    commands = {
         "curl": ("curl", "-sS", "-C", "-", "-o", str(target), url),
         "wget": ("wget", "-q", "-t", "1", "-c", "-O", str(target), url),
     }
-    return subprocess.run(words[tool], check=False, timeout=60, capture_output=True).returncode
+    return subprocess.run(commands[tool], check=False, timeout=60, capture_output=True).returncode
 
 
 def is_wrong(target: Path) -> bool:

@@ -151,9 +151,9 @@ def test_retry_after_of_the_index_is_respected(tmp_path: Path, index: FaultyInde
 
 def pip_succeeds(index_url: str, name: str, folder: Path) -> bool:
     """Download a project with pip, as it is set up out of the box."""
-    words = ("download", "--no-cache-dir", "--no-deps", "-d", str(folder), "-i", index_url, name)
+    argv = ("download", "--no-cache-dir", "--no-deps", "-d", str(folder), "-i", index_url, name)
     done = subprocess.run(
-        [sys.executable, "-m", "pip", *words], capture_output=True, check=False, timeout=100
+        [sys.executable, "-m", "pip", *argv], capture_output=True, check=False, timeout=100
     )
     return done.returncode == 0
 

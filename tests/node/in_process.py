@@ -61,13 +61,13 @@ class NodeThread:
 
     node: CompleteNode
 
-    def __init__(self, words: Sequence[str], environ: Mapping[str, str]) -> None:
-        """`words` are the arguments of `dpip node`, and `environ` all variables of the node."""
+    def __init__(self, argv: Sequence[str], environ: Mapping[str, str]) -> None:
+        """`argv` has the arguments of `dpip node`, and `environ` all variables of the node."""
         self._supervisor = ManualSupervisor()
         self._busy: set[asyncio.Future[Any]] = set()
         """The requests that are being answered, and the tasks that requests have started."""
         self._ready, self._ended = Future[str](), Future[None]()
-        flags = settings_in(parser_of("node", command_table, list(words)).parse_args(words))
+        flags = settings_in(parser_of("node", command_table, list(argv)).parse_args(argv))
         threading.Thread(target=self._run, args=(flags, environ), name="node", daemon=True).start()
         self.url = self._ready.result()
 

@@ -64,9 +64,9 @@ def prepare(simple_url: str, folder: Path, requirement: str) -> None:
     venv.create(folder / ".venv", symlinks=os.name != "nt")
 
 
-def run(words: Sequence[str | Path], simple_url: str, folder: Path) -> None:
+def run(argv: Sequence[str | Path], simple_url: str, folder: Path) -> None:
     done = subprocess.run(
-        [str(word) for word in words],
+        [str(arg) for arg in argv],
         cwd=folder,
         env=environment(folder, simple_url),
         capture_output=True,
@@ -74,7 +74,7 @@ def run(words: Sequence[str | Path], simple_url: str, folder: Path) -> None:
         check=False,
         timeout=300,
     )
-    assert done.returncode == 0, f"{words[0]}: {done.stdout}{done.stderr}"
+    assert done.returncode == 0, f"{argv[0]}: {done.stdout}{done.stderr}"
 
 
 def command(installer: str, url: str, folder: Path, requirement: str) -> Sequence[str | Path]:

@@ -116,18 +116,18 @@ def node_process(home: Path, *flags: str, port: int = 0, **environ: str) -> Iter
                 process.wait()
 
 
-def dpip(*words: str, **environ: str) -> Done:
+def dpip(*argv: str, **environ: str) -> Done:
     """Run `dpip` with these arguments and variables; return its exit code and output.
 
     A command that hands its terminal and signals to pip or another tool gets a process.
     """
-    if words[0] in {"run", *pip_commands.LOCAL, *pip_commands.REMOTE} - {
+    if argv[0] in {"run", *pip_commands.LOCAL, *pip_commands.REMOTE} - {
         "config",
         "index",
         "completion",
         "help",
     }:
-        return dpip_process(*words, **environ)
+        return dpip_process(*argv, **environ)
     assert "PYTHONPATH" not in environ, "only a new process reads it: use `dpip_process`"
     assert threading.current_thread() is threading.main_thread(), "use `dpip_process` in threads"
     with (
@@ -141,19 +141,19 @@ def dpip(*words: str, **environ: str) -> Done:
             _warnings_on_stderr(),
         ):
             try:
-                code = main(words)
+                code = main(argv)
             except SystemExit as exited:
                 code = int(exited.code or 0)
             # A command counts as a user of its node until its process ends, or such a block.
-            with control.using(_home_of(words)):
+            with control.using(_home_of(argv)):
                 pass
         stdout.seek(0)
         stderr.seek(0)
-        return Done(["dpip", *words], code, stdout.read(), stderr.read())
+        return Done(["dpip", *argv], code, stdout.read(), stderr.read())
 
 
-def _home_of(words: Sequence[str]) -> Path:
-    return settings.find_home(words[words.index("--home") + 1] if "--home" in words else None)
+def _home_of(argv: Sequence[str]) -> Path:
+    return settings.find_home(argv[argv.index("--home") + 1] if "--home" in argv else None)
 
 
 @contextlib.contextmanager
@@ -169,10 +169,10 @@ def _warnings_on_stderr() -> Iterator[None]:
         logging.getLogger().removeHandler(handler)
 
 
-def dpip_process(*words: str, **environ: str) -> Done:
+def dpip_process(*argv: str, **environ: str) -> Done:
     """Run `dpip` as a process."""
     return subprocess.run(
-        [sys.executable, "-m", "dpip", *words],
+        [sys.executable, "-m", "dpip", *argv],
         capture_output=True,
         text=True,
         check=False,

@@ -48,8 +48,8 @@ def running(tmp_path: Path, index: FixtureIndex) -> Iterator[AnyNode]:
         yield started
 
 
-def command(running: AnyNode, *words: str) -> int:
-    return main([*words, "--home", str(running.home)])
+def command(running: AnyNode, *argv: str) -> int:
+    return main([*argv, "--home", str(running.home)])
 
 
 def status(running: AnyNode, method: str, path: str, headers: dict[str, str]) -> int:

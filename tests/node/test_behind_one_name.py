@@ -59,8 +59,8 @@ def round_robin(folder: Path, *nodes: AnyNode) -> Iterator[str]:
             nginx.terminate()
 
 
-def run(*words: str, home: Path) -> Any:
-    done = dpip(*words, "--json", DPIP_HOME=str(home))
+def run(*argv: str, home: Path) -> Any:
+    done = dpip(*argv, "--json", DPIP_HOME=str(home))
     assert done.returncode == 0, done.stdout + done.stderr
     return json.loads(done.stdout)
 
@@ -68,19 +68,19 @@ def run(*words: str, home: Path) -> Any:
 def share_key(first: Path, second: Path) -> None:
     """Give a home the key of another as `index`, as in the guide: it has a `self` already."""
     exported = first / "index.key"
-    for words, home in (
+    for argv, home in (
         (("export", "self", "-o", str(exported)), first),
         (("import", "index", str(exported)), second),
     ):
-        done = dpip("ipfs", "key", *words, DPIP_HOME=str(home))
+        done = dpip("ipfs", "key", *argv, DPIP_HOME=str(home))
         assert done.returncode == 0, done.stderr
     exported.unlink()
 
 
 def mirror(home: Path, index: FixtureIndex) -> None:
     environ = {"DPIP_HOME": str(home), "DPIP_INDEX_URL": index.url}
-    words = [["mirror", "init", "--allow", "demo", "--allow", "other"], ["mirror", "sync"]]
-    for command in words:
+    commands = [["mirror", "init", "--allow", "demo", "--allow", "other"], ["mirror", "sync"]]
+    for command in commands:
         done = dpip(*command, **environ)
         assert done.returncode == 0, done.stdout + done.stderr
 

@@ -63,7 +63,7 @@ class Place:
     folder: Path
     index: PublicIndex
 
-    def run(self, *words: str, cache: str = "cache", **more: str) -> str:
+    def run(self, *argv: str, cache: str = "cache", **more: str) -> str:
         """Run a command in the project, with a cache of its own; return what it prints."""
         own = str(self.folder.parent / cache)
         caches = [f"{name}_CACHE_DIR" for name in ("UV", "POETRY", "PDM", "PIP", "PIPENV")]
@@ -82,12 +82,12 @@ class Place:
             "UV_PYTHON": sys.executable,
             **more,
         }
-        if any(Path(word).name == "pdm" for word in words):
+        if any(Path(arg).name == "pdm" for arg in argv):
             venv.create(self.folder / ".venv", symlinks=True)
         done = subprocess.run(
-            words, cwd=self.folder, env=environ, capture_output=True, text=True, check=False
+            argv, cwd=self.folder, env=environ, capture_output=True, text=True, check=False
         )
-        assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
+        assert done.returncode == 0, f"{argv}: {done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
     def changes(self) -> str:
@@ -140,9 +140,9 @@ def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: 
         stored = {archive.filename for archive in catalog.archives()}
     assert {"demo-1.1-py3-none-any.whl", "needed-2.0-py3-none-any.whl"} <= stored
     place.index.stop()
-    for number, words in enumerate(tool.installs):
+    for number, argv in enumerate(tool.installs):
         place.run("rm", "-rf", ".venv", "out")
-        place.run(*through_node, *words, cache=f"empty{number}")
+        place.run(*through_node, *argv, cache=f"empty{number}")
     assert not place.changes()
 
 

@@ -126,8 +126,8 @@ def test_resolve_applies_blocks_to_a_source_with_the_login_of_its_own_keyring(
 ) -> None:
     def resolve(password: str) -> str:
         company.gate.login = f"me:{password}"
-        words = ("resolve", "--no-cache", "--format", "pylock", "-r", str(project))
-        done = dpip_process(*words, PYTHONPATH=str(tmp_path / "lib"), PASSWORD=password)
+        argv = ("resolve", "--no-cache", "--format", "pylock", "-r", str(project))
+        done = dpip_process(*argv, PYTHONPATH=str(tmp_path / "lib"), PASSWORD=password)
         assert done.returncode == 0, done.stderr
         return done.stdout
 

@@ -111,16 +111,16 @@ def test_refreshing_clients_see_a_new_release(tmp_path: Path, index: FixtureInde
 def test_a_release_made_a_moment_ago_installs(
     tmp_path: Path, index: FixtureIndex, tool: str
 ) -> None:
-    words: list[str | Path] = [sys.executable, "-m", "pip", "install", "--refresh-package", "demo"]
+    argv: list[str | Path] = [sys.executable, "-m", "pip", "install", "--refresh-package", "demo"]
     if tool == "uv":
-        words = [programs.require("uv"), "pip", "install", "--python", sys.executable, "--refresh"]
-        words += ["--cache-dir", tmp_path / "cache"]
+        argv = [programs.require("uv"), "pip", "install", "--python", sys.executable, "--refresh"]
+        argv += ["--cache-dir", tmp_path / "cache"]
     with node(tmp_path / "home", "--index-url", index.url) as running:
         for archive in (OLD, NEW):
             index.projects["demo"] = [OLD, archive]
             into = tmp_path / archive.version
             subprocess.run(
-                [*words, "--target", into, "--index-url", running.simple, "demo"],
+                [*argv, "--target", into, "--index-url", running.simple, "demo"],
                 check=True, timeout=100,
             )  # fmt: skip
             assert (into / f"demo-{archive.version}.dist-info").exists()

@@ -83,17 +83,17 @@ def yanked(running: LocalNode) -> list[str]:
     return [file["filename"] for file in files if file.get("yanked") == YANK_REASON]
 
 
-def said(*words: str, fails: bool = False) -> str:
+def said(*argv: str, fails: bool = False) -> str:
     """Run a command, and return the one line that dpip adds to its output."""
-    done = dpip(*words)
+    done = dpip(*argv)
     assert bool(done.returncode) == fails, done.stderr
     lines = [line for line in done.stderr.splitlines() if line.startswith("dpip: ")]
     assert len(lines) == 1, done.stderr
     return lines[0]
 
 
-def uv_install(*words: str) -> tuple[str, ...]:
-    return "run", "--", str(require("uv")), "pip", "install", "--target", "target", *words
+def uv_install(*argv: str) -> tuple[str, ...]:
+    return "run", "--", str(require("uv")), "pip", "install", "--target", "target", *argv
 
 
 @contextlib.contextmanager
@@ -113,15 +113,15 @@ def test_the_error_names_the_pin_after_which_an_exact_version_installs(
         download(running)
         index.projects["demo"].remove(GONE)
         commands = [("download", "demo==2.0"), uv_install("demo==2.0")]
-        for words in (*commands, ("resolve", "demo==2.0")):
-            line = said(*words, fails=True)
+        for argv in (*commands, ("resolve", "demo==2.0")):
+            line = said(*argv, fails=True)
             assert f"has deleted {GONE.filename}, but the node has a copy" in line
             assert "`dpip store pin demo==2.0`" in line
         assert f"`dpip store pin {GONE.filename}`" in command(home, "status")
 
         command(home, "store", "pin", "demo==2.0")
-        for words in commands:
-            line = said(*words)
+        for argv in commands:
+            line = said(*argv)
             assert GONE.filename in line
             assert WHY_DELETED in line
         assert Path(GONE.filename).read_bytes() == GONE.content
@@ -185,13 +185,13 @@ def test_the_warning_comes_in_the_command_that_gets_a_file_before_its_page(
     index: FixtureIndex, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str
 ) -> None:
     monkeypatch.setenv("DPIP_PUBLIC_HOSTS", index.origin)
-    words = uv_sync(index, tmp_path)
+    argv = uv_sync(index, tmp_path)
     with node(tmp_path / "peer") as peer, peer_of(peer, home) as running:
         download(running if source == "store" else peer)
         index.projects["demo"].remove(GONE)
         # The page arrives when uv has long ended.
         index.switches.delay = 0.5
-        line = said(*words)
+        line = said(*argv)
         assert GONE.filename in line
         assert WHY_DELETED in line
 
@@ -201,10 +201,10 @@ def test_a_command_waits_for_no_page_if_its_files_are_known_to_be_there(
 ) -> None:
     monkeypatch.setenv("DPIP_PUBLIC_HOSTS", index.origin)
     monkeypatch.delenv("DPIP_PAGE_MAX_AGE")
-    words = uv_sync(index, tmp_path)
+    argv = uv_sync(index, tmp_path)
     with node(home) as running, mock.patch.object(PageWrites, "fetch_now") as fetch_now:
         for _ in ("the host sends the file", "a current page lists it"):
-            assert dpip(*words).returncode == 0
+            assert dpip(*argv).returncode == 0
             until(lambda: running.node.stored.catalog.lists("demo", GONE.sha256))
         fetch_now.assert_not_called()
 
@@ -216,13 +216,13 @@ def test_a_new_node_gets_a_locked_file_from_a_peer(
 ) -> None:
     if tool == "pip":
         Path("locked.txt").write_text(HASHED)
-        words: tuple[str, ...] = ("download", "-r", "locked.txt")
+        argv: tuple[str, ...] = ("download", "-r", "locked.txt")
     else:
-        words = uv_sync(index, tmp_path)
+        argv = uv_sync(index, tmp_path)
     with node(tmp_path / "peer") as peer, peer_of(peer, home) as running:
         download(peer)
         index.projects["demo"].remove(GONE)
-        assert WHY_DELETED in said(*words)
+        assert WHY_DELETED in said(*argv)
         catalog = running.node.stored.catalog
         assert catalog.is_stored(GONE.sha256)
         # Only a lock file says that upstream has had it, so others get it only after its own pin.

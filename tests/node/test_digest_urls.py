@@ -72,8 +72,8 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         yield World(index, tmp_path)
 
 
-def command(running: LocalNode, *words: str) -> str:
-    done = dpip(*words, "--home", str(running.home))
+def command(running: LocalNode, *argv: str) -> str:
+    done = dpip(*argv, "--home", str(running.home))
     assert done.returncode == 0, done.stderr
     return done.stdout
 

@@ -214,11 +214,11 @@ def test_the_resolver_goes_on_after_a_403_only_of_indexes_known_for_it(
     extra.switches.status = 403
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"))
-        words = ("resolve", "--no-cache", "demo", "-i", index.url, "--extra-index-url", extra.url)
-        assert "status 403" in dpip(*words).stderr
+        argv = ("resolve", "--no-cache", "demo", "-i", index.url, "--extra-index-url", extra.url)
+        assert "status 403" in dpip(*argv).stderr
         known = "dpip.resolver.fetch.project_pages.DENIES_UNKNOWN_NAMES"
         monkeypatch.setattr(known, (extra.url,))
-        assert dpip(*words).stdout.startswith("demo==1.0")
+        assert dpip(*argv).stdout.startswith("demo==1.0")
 
 
 def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> None:

@@ -33,16 +33,16 @@ COMMANDS = [
 ]
 
 
-@pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
+@pytest.mark.parametrize("argv", COMMANDS, ids=" ".join)
 def test_a_home_is_for_its_owner_whichever_command_makes_it(
-    tmp_path: Path, words: tuple[str, ...]
+    tmp_path: Path, argv: tuple[str, ...]
 ) -> None:
     home = tmp_path / "new" / "home"
-    dpip(*words, DPIP_HOME=str(home))
+    dpip(*argv, DPIP_HOME=str(home))
     assert mode(home) == 0o700
     # One that an earlier version made.
     home.chmod(0o755)
-    dpip(*words, DPIP_HOME=str(home))
+    dpip(*argv, DPIP_HOME=str(home))
     assert mode(home) == 0o700
 
 
@@ -66,9 +66,9 @@ def test_secrets_are_for_their_owner_also_in_a_directory_of_others(tmp_path: Pat
     project.mkdir(mode=0o755)
     (project / "README").write_text("")
     (project / "config.toml").write_text("")
-    for words in (("config", "set", "index_url", "https://a:b@c.invalid"), ("private", "list")):
+    for argv in (("config", "set", "index_url", "https://a:b@c.invalid"), ("private", "list")):
         for _ in range(2):
-            assert dpip(*words, DPIP_HOME=str(project)).returncode == 0
+            assert dpip(*argv, DPIP_HOME=str(project)).returncode == 0
             assert mode(project) == 0o755
     assert mode(project / "config.toml") == mode(project / "state.db") == 0o600
     assert not (project / ".gitignore").exists()
@@ -111,11 +111,11 @@ def test_a_backup_of_packages_has_no_secret(tmp_path: Path) -> None:
             ("rules", "route", "set", "acme-*", "private"),
         ):
             assert dpip(*change, DPIP_HOME=str(home)).returncode == 0
-    words = ("node", "backup", str(backup))
+    argv = ("node", "backup", str(backup))
     secrets = [b"PRIVATE KEY", b"x" * 32, (home / "owner.key").read_bytes(), b"name-of-a-token"]
-    assert dpip(*words, DPIP_HOME=str(home)).returncode == 0
+    assert dpip(*argv, DPIP_HOME=str(home)).returncode == 0
     assert all(secret in backup.read_bytes() for secret in secrets)
-    assert dpip(*words, "--packages-only", DPIP_HOME=str(home)).returncode == 0
+    assert dpip(*argv, "--packages-only", DPIP_HOME=str(home)).returncode == 0
     assert b"cache.db" in backup.read_bytes()
     assert not any(secret in backup.read_bytes() for secret in secrets)
     restore(backup, tmp_path / "restored")
@@ -124,6 +124,6 @@ def test_a_backup_of_packages_has_no_secret(tmp_path: Path) -> None:
 
 def test_the_cache_of_answers_is_for_its_owner(tmp_path: Path) -> None:
     """It holds pages of private indexes."""
-    words = ("resolve", "x", "--no-index", "--find-links", str(tmp_path))
-    dpip(*words, DPIP_CACHE_DIR=str(tmp_path / "new" / "cache"))
+    argv = ("resolve", "x", "--no-index", "--find-links", str(tmp_path))
+    dpip(*argv, DPIP_CACHE_DIR=str(tmp_path / "new" / "cache"))
     assert mode(tmp_path / "new" / "cache") == 0o700

@@ -23,10 +23,10 @@ NOWHERE = "http://127.0.0.1:9/simple/"
 NAME = PrivateKey.from_seed(bytes(32)).name.encode("k")
 
 
-def pip(index_url: str, into: Path, *words: str) -> subprocess.CompletedProcess[str]:
+def pip(index_url: str, into: Path, *argv: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "pip", "install", "--no-cache-dir", "--target", str(into)]
     return subprocess.run(
-        [*command, "--index-url", index_url, *words],
+        [*command, "--index-url", index_url, *argv],
         capture_output=True, text=True, check=False, timeout=90,
     )  # fmt: skip
 
@@ -135,13 +135,13 @@ def test_indexes_that_are_followed_have_an_order(tmp_path: Path) -> None:
 
 def test_invalid_indexes_are_refused(tmp_path: Path) -> None:
     home = {"DPIP_HOME": str(tmp_path)}
-    for words in (
+    for argv in (
         ("use", "no/name"),
         ("use", "k51abc"),
         ("use", f"{NAME}@ftp://x"),
         ("publish", "--key", "never"),
     ):
-        done = dpip("index", *words, **home)
+        done = dpip("index", *argv, **home)
         assert done.returncode in {1, 2}
         assert "Traceback" not in done.stderr
         assert done.stderr.startswith("error: ")

@@ -74,16 +74,16 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SharedHost
         yield found
 
 
-def succeed(*words: str, **environ: str) -> str:
-    done = dpip(*words, **environ)
+def succeed(*argv: str, **environ: str) -> str:
+    done = dpip(*argv, **environ)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout + done.stderr
 
 
-def uv_install(*words: str, **environ: str) -> str:
+def uv_install(*argv: str, **environ: str) -> str:
     uv = str(programs.require("uv"))
     return succeed(
-        "run", "--", uv, "pip", "install", "--reinstall", "--target=out", *words, **environ
+        "run", "--", uv, "pip", "install", "--reinstall", "--target=out", *argv, **environ
     )
 
 
@@ -169,16 +169,16 @@ def test_no_option_or_project_file_sends_a_private_name_to_another_index(host: S
         Path("sub/uv.toml").write_text(f'[[index]]\nurl = "{other.url}"\n')
         Path("variable.txt").write_text("  --extra-index-url \\\n  ${OTHER}\nacme\n")
         Path("requirements.txt").write_text(f"-i {other.url}\nacme\n")
-        for words, reason in (
+        for argv, reason in (
             ((*uv, "--directory", "sub", "acme"), "has a route"),
             (("download", "-r", "variable.txt"), "has a route"),
             (("download", "-r", "requirements.txt", "--trusted-host", "a.invalid"), "has a route"),
             (("download", "acme", "--proxy", other.origin), "--proxy bypasses the node"),
             (("prefetch",), "0 of 1 projects"),
         ):
-            done = dpip(*words, OTHER=other.url)
-            assert done.returncode != 0, words
-            assert reason in done.stdout + done.stderr, words
+            done = dpip(*argv, OTHER=other.url)
+            assert done.returncode != 0, argv
+            assert reason in done.stdout + done.stderr, argv
         assert other.requests == []
     assert host.main.count("/simple/acme") == 0
 

@@ -35,9 +35,9 @@ GROUPS = {
 }
 
 
-def select(words: list[str], count: int | None, seed: int) -> list[Case]:
+def select(argv: list[str], count: int | None, seed: int) -> list[Case]:
     """Return the cases for arguments such as `tool=pip,uv`. Raises ValueError."""
-    wanted = {name: text.split(",") for name, _, text in (word.partition("=") for word in words)}
+    wanted = {name: text.split(",") for name, _, text in (arg.partition("=") for arg in argv)}
     names = wanted.pop("scenario", None)
     selection = cases.parse(wanted)
     scenarios = [case for case in SCENARIOS if case.is_in(selection)]

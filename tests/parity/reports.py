@@ -658,7 +658,7 @@ def download_for_another_platform(side: Side) -> str:
     side.company.wheels[0] = replace(LAMP_WHEEL, more_metadata=lines)
     side.company.wheels += (Wheel(name, "1.0", "company") for name in markers)
     target = ["--platform", "win_amd64", "--python-version", "3.8", "--only-binary", ":all:"]
-    words = ["download", "--dest", "../site/wheels", *target, "--index-url", side.url, "lamp"]
-    _without_pip(side, Command("own-pip", words))
+    argv = ["download", "--dest", "../site/wheels", *target, "--index-url", side.url, "lamp"]
+    _without_pip(side, Command("own-pip", argv))
     assert side.is_dpip or f"wheels/{LAMP_FILE}" in side.outcomes[0].files
     return "exit code 0"

@@ -439,8 +439,15 @@ def link_to_git(side: Side) -> str:
         repository.mkdir()
         for name, text in Wheel("lamp", "1.0", "git").sources.items():
             (repository / name).write_text(text)
-        for words in ("init", "add .", "commit -m lamp", "tag v1.0"):
-            git = ["git", "-c", "user.name=me", "-c", "user.email=me@company.test", *words.split()]
+        for arguments in ("init", "add .", "commit -m lamp", "tag v1.0"):
+            git = [
+                "git",
+                "-c",
+                "user.name=me",
+                "-c",
+                "user.email=me@company.test",
+                *arguments.split(),
+            ]
             alone = {"PATH": side.variables()["PATH"]}
             subprocess.run(git, cwd=repository, env=alone, check=True, capture_output=True)
     link = f'<a href="git+{repository.as_uri()}@v1.0#egg=lamp-1.0">lamp-1.0</a>'

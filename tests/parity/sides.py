@@ -154,11 +154,11 @@ class Side:
         return self._call([DPIP, *arguments], self.variables())
 
     def _call(
-        self, words: list[str | Path], variables: dict[str, str]
+        self, argv: list[str | Path], variables: dict[str, str]
     ) -> subprocess.CompletedProcess[str]:
         (self.folder / "project").mkdir(parents=True, exist_ok=True)
         return subprocess.run(
-            words,
+            argv,
             cwd=self.folder / "project",
             env=variables,
             stdin=subprocess.DEVNULL,
@@ -198,11 +198,11 @@ class Side:
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text)
             (folder / name).chmod(0o700)
-        words: list[str | Path] = [DPIP, "run", "--", program] if self.is_dpip else [program]
+        argv: list[str | Path] = [DPIP, "run", "--", program] if self.is_dpip else [program]
         if command.tool == "own-pip":
             venv.create(folder / "venv", symlinks=True)
         if command.tool in PIPS:
-            words = [DPIP] if self.is_dpip else [program, "-m", "pip"]
+            argv = [DPIP] if self.is_dpip else [program, "-m", "pip"]
             active = {"VIRTUAL_ENV": str(program.parent.parent)}
         else:
             venv.create(folder / "venv", symlinks=True)
@@ -210,7 +210,7 @@ class Side:
         self.network.requests = []
         earlier_scripts = set(folder.glob("venv/bin/**/*"))
         variables = self.variables() | active | command.variables
-        done = self._call([*words, *command.arguments], {k: v for k, v in variables.items() if v})
+        done = self._call([*argv, *command.arguments], {k: v for k, v in variables.items() if v})
         if "dpip: no node" in done.stderr:
             raise NoNode(done.stderr)
         # It would pass for the same failure as the plain tool's, or for a known difference.

@@ -77,8 +77,8 @@ def bare(tool: str, wanted: list[str]) -> Command:
         return Command(tool, ["install", *options, *wanted], {"PIP_NO_INPUT": "1"})
     if tool == "own-pip":
         # Unlike the two above, this is a command that dpip can do without pip.
-        words = ["--python", "../venv/bin/python", "install", "--no-compile", *wanted]
-        return Command(tool, words, {"PIP_NO_INPUT": "1"})
+        argv = ["--python", "../venv/bin/python", "install", "--no-compile", *wanted]
+        return Command(tool, argv, {"PIP_NO_INPUT": "1"})
     if tool == "uv-pip":
         return Command(tool, ["pip", "install", "--target", "../site", *wanted])
     command = Command(tool, ["sync" if tool == "uv" else "install"])

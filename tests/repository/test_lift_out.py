@@ -40,10 +40,10 @@ def lift(into: Path) -> None:
     )
 
 
-def run(where: Path, *words: str) -> None:
+def run(where: Path, *argv: str) -> None:
     command = [sys.executable, "-c", BLOCKING, "-q", "-p", "no:cacheprovider"]
     done = subprocess.run(
-        [*command, "--randomly-dont-reorganize", *words],
+        [*command, "--randomly-dont-reorganize", *argv],
         cwd=where,
         capture_output=True,
         text=True,

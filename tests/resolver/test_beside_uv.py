@@ -47,36 +47,36 @@ class Both:
         (self.room / "r.in").write_text("\n".join(asked["root"]["requires"]) + "\n")
         (self.room / "c.in").write_text("\n".join(asked["constraints"]) + "\n")
 
-    def words(self, asked: Scenario) -> list[str]:
+    def argv(self, asked: Scenario) -> list[str]:
         options = asked["resolver_options"]
-        words = ["--index-url", self.index.url, "--python-version", options.get("python", "3.12")]
-        words += ["--universal"] if options.get("universal") else []
-        for name, word in (
+        argv = ["--index-url", self.index.url, "--python-version", options.get("python", "3.12")]
+        argv += ["--universal"] if options.get("universal") else []
+        for name, arg in (
             ("python_platform", "--python-platform"),
             ("resolution", "--resolution"),
         ):
-            words += [word, options[name]] if name in options else []
+            argv += [arg, options[name]] if name in options else []
         for name in options.get("no_build", ()):
-            words += ["--only-binary", name]
+            argv += ["--only-binary", name]
         for name in options.get("no_binary", ()):
-            words += ["--no-binary", name]
-        return [*words, "-c", str(self.room / "c.in")]
+            argv += ["--no-binary", name]
+        return [*argv, "-c", str(self.room / "c.in")]
 
     def ours(self, asked: Scenario) -> Pins | None:
         out = self.room / "out.txt"
         early = ["--pre"] if asked["resolver_options"].get("prereleases") else []
-        words = ["resolve", "-q", "--no-cache", *self.words(asked), *early, "-o", str(out)]
-        code = main([*words, "-r", str(self.room / "r.in")])
+        argv = ["resolve", "-q", "--no-cache", *self.argv(asked), *early, "-o", str(out)]
+        code = main([*argv, "-r", str(self.room / "r.in")])
         assert code in {0, 1}
         return None if code else pins(out.read_text())
 
     def theirs(self, asked: Scenario) -> Pins | None:
         early = asked["resolver_options"].get("prereleases")
-        words = [str(self.uv), "pip", "compile", "-q", "--no-config", "--no-header"]
-        words += ["--no-annotate", "--python", sys.executable, "--no-cache", *self.words(asked)]
-        words += ["--prerelease", "allow"] if early else []
+        argv = [str(self.uv), "pip", "compile", "-q", "--no-config", "--no-header"]
+        argv += ["--no-annotate", "--python", sys.executable, "--no-cache", *self.argv(asked)]
+        argv += ["--prerelease", "allow"] if early else []
         done = subprocess.run(
-            [*words, str(self.room / "r.in")],
+            [*argv, str(self.room / "r.in")],
             capture_output=True,
             text=True,
             check=False,

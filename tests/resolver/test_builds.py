@@ -69,8 +69,8 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIn
         yield index
 
 
-def resolve(index: FixtureIndex, *words: str) -> int:
-    return main(["resolve", "--index-url", index.url, *words])
+def resolve(index: FixtureIndex, *argv: str) -> int:
+    return main(["resolve", "--index-url", index.url, *argv])
 
 
 def test_build_that_requires_itself(

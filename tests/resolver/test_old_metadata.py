@@ -72,15 +72,15 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIn
 def test_malformed_requirement_does_not_discredit_metadata_files(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    words = ["resolve", "--index-url", index.url]
-    assert main([*words, "old0"]) == 0
+    argv = ["resolve", "--index-url", index.url]
+    assert main([*argv, "old0"]) == 0
     warning = "old0 1.0 has an invalid requirement, so pip rejects it: 'lib (>=5.1.*)'"
     assert warning in capsys.readouterr().err
-    assert main([*words, f"old{len(REPAIRED)}"]) == 1
+    assert main([*argv, f"old{len(REPAIRED)}"]) == 1
     said = capsys.readouterr().err
     assert f"old{len(REPAIRED)}-1.0-py3-none-any.whl" in said
     assert "'lib (>=5.1.x)'" in said
-    assert main([*words, "old1"]) == 0
+    assert main([*argv, "old1"]) == 0
     assert all(not seen.path.endswith(".whl") for seen in index.requests)
 
 
@@ -94,8 +94,8 @@ def test_the_same_lines_are_read_as_by_uv(index: FixtureIndex, tmp_path: Path) -
             compile_, input=f"old{number}", capture_output=True, text=True, check=False
         )
         out = tmp_path / f"{number}.txt"
-        words = ["resolve", "-q", "--no-annotate", "--index-url", index.url, "-o", str(out)]
-        assert main([*words, f"old{number}"]) == (0 if theirs.returncode == 0 else 1), line
+        argv = ["resolve", "-q", "--no-annotate", "--index-url", index.url, "-o", str(out)]
+        assert main([*argv, f"old{number}"]) == (0 if theirs.returncode == 0 else 1), line
         if theirs.returncode == 0:
             assert pins(out.read_text()) == pins(theirs.stdout), line
 

@@ -34,15 +34,15 @@ def texts(*found: object) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("words", "expected"),
+    ("argument", "expected"),
     [
         ("dev", ("pyproject.toml", "dev")),
         ("../a/pyproject.toml:dev", ("../a/pyproject.toml", "dev")),
         (r"C:\a\pyproject.toml:dev", (r"C:\a\pyproject.toml", "dev")),
     ],
 )
-def test_path_of_a_group(words: str, expected: tuple[str, str]) -> None:
-    assert pyproject.split_group(words) == expected
+def test_path_of_a_group(argument: str, expected: tuple[str, str]) -> None:
+    assert pyproject.split_group(argument) == expected
 
 
 def test_group_with_included_groups() -> None:

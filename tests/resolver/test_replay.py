@@ -50,9 +50,9 @@ def test_pins_match_the_recorded_ones(replay: str, tmp_path: Path, switch: str, 
     ask(f"{replay}/_reset")
     data = programs.bench_data("resolve")
     out = tmp_path / "out.txt"
-    words = ["-r", str(data / "inputs" / f"{case}.in"), "--python-version", "3.12"]
+    argv = ["-r", str(data / "inputs" / f"{case}.in"), "--python-version", "3.12"]
     places = ["--index-url", f"{replay}/simple", "--cache-dir", str(tmp_path / "cache")]
-    assert main(["resolve", *words, *places, "-o", str(out)]) == 0
+    assert main(["resolve", *argv, *places, "-o", str(out)]) == 0
     expected = (data / "expected" / f"{case}.uv.txt").read_text()
     assert pins(out.read_text()) == pins(expected)
     heads = ask(f"{replay}/_stats")["by_kind"].get("head", 0)

@@ -246,10 +246,10 @@ def test_wheel_with_different_metadata_is_rejected(
         download(solution.pins, tmp_path / "files", resolver.downloads)
 
 
-def git(tree: Path, *words: str) -> str:
+def git(tree: Path, *argv: str) -> str:
     who = ["-c", "user.name=t", "-c", "user.email=t@example.invalid"]
     done = subprocess.run(
-        ["git", *who, *words], cwd=tree, check=True, capture_output=True, text=True
+        ["git", *who, *argv], cwd=tree, check=True, capture_output=True, text=True
     )
     return done.stdout.strip()
 

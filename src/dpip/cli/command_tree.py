@@ -1,7 +1,7 @@
-"""The tree of commands: its parsers, and the command that a wrong word was meant to be.
+"""The tree of commands: its parsers, and the command that a wrong argument was meant to be.
 
 Each module in the table of commands has `add_arguments(parser)` and `run(args) -> int`. Besides the
-options, `args.words` has the arguments as they were given, and `args.command_table` the table. The
+options, `args.argv` has the arguments as they were given, and `args.command_table` the table. The
 modules of `RAW_COMMANDS` have `run_raw(argv, command_table) -> int` instead. A subcommand with a
 module of its own is imported only if it is used.
 """
@@ -24,19 +24,19 @@ def top_level(table: CommandTable) -> list[str]:
     return [name for name in table.COMMANDS if " " not in name]
 
 
-def parser_of(name: str, table: CommandTable, words: Sequence[str] | None = None) -> Parser:
+def parser_of(name: str, table: CommandTable, argv: Sequence[str] | None = None) -> Parser:
     """Return the parser of a command in `COMMANDS`. What it parses has the function to `run`.
 
-    With `words`, it knows the options of only those subcommands that these arguments can name.
+    With `argv`, it knows the options of only those subcommands that these arguments can name.
     """
     parser = Parser(prog=f"dpip {name}", description=table.COMMANDS[name][1])
     if name not in table.RAW_COMMANDS:
         _declare(parser, name, table)
     for child, (_, summary) in table.COMMANDS.items():
-        parent, _, word = child.rpartition(" ")
+        parent, _, subcommand = child.rpartition(" ")
         if parent == name and (actions := subparsers(parser)):
-            added = actions.add_parser(word, help=summary)
-            if words is None or word in words:
+            added = actions.add_parser(subcommand, help=summary)
+            if argv is None or subcommand in argv:
                 _declare(added, child, table)
     for _, each in _walk(name, parser):
         each.set_defaults(command_table=table)
@@ -62,22 +62,20 @@ def _walk(
     name: str, parser: argparse.ArgumentParser
 ) -> Iterator[tuple[str, argparse.ArgumentParser]]:
     yield name, parser
-    for word, child in subcommands(parser).items():
-        yield from _walk(f"{name} {word}", child)
+    for subcommand, child in subcommands(parser).items():
+        yield from _walk(f"{name} {subcommand}", child)
 
 
-def hint_for(words: Sequence[str], pip_commands: frozenset[str], table: CommandTable) -> str:
+def hint_for(argv: Sequence[str], pip_commands: frozenset[str], table: CommandTable) -> str:
     """Return a hint for an unknown command: `dpip mirror` for `mirrr`, `dpip store gc` for `gc`."""
-    for typed in (" ".join(words[:2]), words[0]):
+    for typed in (" ".join(argv[:2]), argv[0]):
         if typed in table.OTHER_NAMES:
             return f"did you mean `dpip {table.OTHER_NAMES[typed]}`?"
     names = list(all_parsers(table))
-    for typed in (" ".join(words[:2]), words[0]):
+    for typed in (" ".join(argv[:2]), argv[0]):
         matches = [name for name in names if name.endswith(f" {typed}")]
         # `ipfs` repeats many words, with the meaning that they have in Kubo.
         matches = [name for name in matches if not name.startswith("ipfs ")] or matches
         if matches:
             return f"did you mean {' or '.join(f'`dpip {name}`' for name in matches)}?"
-    return (
-        suggestion(words[0], pip_commands.union(top_level(table)), "dpip ") or "see `dpip --help`"
-    )
+    return suggestion(argv[0], pip_commands.union(top_level(table)), "dpip ") or "see `dpip --help`"

@@ -164,15 +164,15 @@ def _is_for_pip(argv: list[str]) -> bool:
     pip's are `index versions NAME`, and `config` with `edit`, `debug`, a setting such as
     `global.index-url`, or an option that chooses a configuration file.
     """
-    words = argv[1:]
+    arguments = argv[1:]
     if argv[0] == "index":
-        return "versions" in words
+        return "versions" in arguments
     if argv[0] != "config":
         return False
-    options = {word.partition("=")[0] for word in words if word.startswith("--")}
+    options = {arg.partition("=")[0] for arg in arguments if arg.startswith("--")}
     if "--home" in options:
         return False
-    actions = [word for word in words if not word.startswith("-")]
+    actions = [arg for arg in arguments if not arg.startswith("-")]
     return (
         not options.isdisjoint({"--user", "--global", "--site", "--editor"})
         or actions[:1] in (["edit"], ["debug"])
@@ -190,7 +190,7 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
     # Like pip, allow options between arguments: `dpip resolve flask -o FILE django`.
     parse = parser.parse_args if subcommands(parser) else parser.parse_intermixed_args
     args = parse(argv)
-    args.words = argv
+    args.argv = argv
     before = os.environ.get("DPIP_HOME")
     if home := getattr(args, "home", None):
         # For all that reads settings, also in child processes.

@@ -62,27 +62,27 @@ class ToolCommand:
 
     def __init__(
         self,
-        words: Sequence[str],
+        argv: Sequence[str],
         folder: Path,
         environ: Mapping[str, str],
         lock_cache: Path | None = None,
     ) -> None:
-        self.words = words
+        self.argv = argv
         self.folder = folder
         self.environ = environ
         self._lock_cache = lock_cache
-        self.program = Path(words[0]).stem if words else ""
-        self.tool = package_tool(words)
-        self.project = _project_folder(words, folder)
+        self.program = Path(argv[0]).stem if argv else ""
+        self.tool = package_tool(argv)
+        self.project = _project_folder(argv, folder)
 
     @cached_property
     def files(self) -> CommandFiles:
         """Its files, as they were when this was first used."""
-        return read_files(self.words, self.folder, self.environ)
+        return read_files(self.argv, self.folder, self.environ)
 
     def values(self, *options: str) -> list[str]:
         """Return the values of options, see `option_values`."""
-        return [*option_values(self.words, *options)]
+        return [*option_values(self.argv, *options)]
 
     def scripts(self) -> dict[Path, TomlDocument]:
         """Return the inline metadata of its scripts, as far as that is valid."""
@@ -119,10 +119,10 @@ def read_text(path: Path) -> str:
 
 
 def option_values(command: Sequence[str], *options: str) -> Iterator[str]:
-    """Yield the values of options in a command. A word may be a command too, for `sh -c`."""
-    for words in (command, " ".join(command).split()):
-        for word, following in pairwise((*words, "")):
-            name, equals, value = word.partition("=")
+    """Yield the values of options in a command. An argument may be a command too, for `sh -c`."""
+    for argv in (command, " ".join(command).split()):
+        for arg, following in pairwise((*argv, "")):
+            name, equals, value = arg.partition("=")
             if name in options and (value := value if equals else following):
                 yield value
 
@@ -174,16 +174,16 @@ def _is_device(path: Path) -> bool:
 
 
 def _names(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield the words that may be files of a command. A word may be a command too, for `sh -c`."""
-    for words in (command, " ".join(command).split()):
-        for before, word in pairwise(("", *words)):
-            if attached := _OPTION_WITH_VALUE.fullmatch(word):
+    """Yield the arguments that may be files of a command. An argument may be a command too, for `sh -c`."""
+    for argv in (command, " ".join(command).split()):
+        for before, arg in pairwise(("", *argv)):
+            if attached := _OPTION_WITH_VALUE.fullmatch(arg):
                 yield attached[1]
-            elif _OPTION.fullmatch(before) or word.endswith(
+            elif _OPTION.fullmatch(before) or arg.endswith(
                 (".txt", ".in", ".toml", ".lock", ".py")
             ):
-                yield word
-    yield from (_LOCKS[tool] for word in command[:3] if (tool := Path(word).stem) in _LOCKS)
+                yield arg
+    yield from (_LOCKS[tool] for arg in command[:3] if (tool := Path(arg).stem) in _LOCKS)
     yield from (name for variable in _VARIABLES for name in environ.get(variable, "").split())
 
 

@@ -474,7 +474,7 @@ def as_arguments(flags: Mapping[str, object]) -> list[str]:
         if value is True:
             arguments.append(flag)
         elif isinstance(value, list):
-            arguments += [word for one in value for word in (flag, str(one))]
+            arguments += [arg for one in value for arg in (flag, str(one))]
         else:
             arguments += [flag, str(value)]
     return arguments
@@ -509,11 +509,11 @@ def _launch_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] 
             f"the node (process {node.pid}) does not say how it was started",
             hint="run `dpip node stop`, and start it as before",
         )
-    (_, *words), environ = process
-    if words[: len(_RUN)] != _RUN or "--home" not in words:
+    (_, *argv), environ = process
+    if argv[: len(_RUN)] != _RUN or "--home" not in argv:
         return None
     # `start` puts the flags after `--home DIR`.
-    return words[words.index("--home") + 2 :], environ
+    return argv[argv.index("--home") + 2 :], environ
 
 
 def stop(home: Path) -> RunningNode:

@@ -48,7 +48,7 @@ class LockedHashes:
 def pins_of_command(command: ToolCommand) -> Pins:
     """Yield the pins in the requirements and the lock files of a command."""
     # Not `command.files`: the command is running, and a script may have written them meanwhile.
-    files = read_files(command.words, command.folder, command.environ)
+    files = read_files(command.argv, command.folder, command.environ)
     # The indexes in a Pipfile.lock are not known here, so `are_public` says nothing of its hashes.
     locks = [lock for lock in lock_texts(command, files) if lock.filename != "Pipfile.lock"]
     for summary in command.summaries(locks):

@@ -139,7 +139,7 @@ def named_files(command: ToolCommand) -> NamedFiles:
     named = NamedFiles()
     files = command.files
     # A command that renews its lock file wants to see what is at a URL now.
-    if _RENEWS_LOCK.isdisjoint(word.partition("=")[0] for word in command.words):
+    if _RENEWS_LOCK.isdisjoint(arg.partition("=")[0] for arg in command.argv):
         for lock in command.summaries(lock_texts(command, files)):
             named.add_locked(lock.files)
             for url, hashes in lock.archives:
@@ -152,7 +152,7 @@ def named_files(command: ToolCommand) -> NamedFiles:
             # The lock file has the hashes that its project leaves out.
             if named.get(url) is None:
                 named.add_direct(url)
-    for argument in command.words:
+    for argument in command.argv:
         _add_argument(named, argument, command.environ)
     for given in files.requirements:
         if given.requirement.url:
@@ -175,7 +175,7 @@ def _may_read_project(command: ToolCommand) -> bool:
     The lock file of a stranger's repository must not choose the files for `uv pip install`.
     """
     if command.program == "uv":
-        return {"pip", "tool"}.isdisjoint(command.words)
+        return {"pip", "tool"}.isdisjoint(command.argv)
     # A program such as make may run `uv sync`.
     return not command.tool
 
@@ -186,11 +186,11 @@ def _projects(command: ToolCommand) -> Iterator[str]:
     if name := name or _PROJECT_FILES.get(command.tool, ""):
         yield command.project_text(name)
     # As in `pip install -e .[test]` and `uv pip install -r pyproject.toml`.
-    for word in command.words[1:]:
-        if word.endswith("pyproject.toml"):
-            yield read_text(command.folder / word)
-        elif word.startswith((".", "/")):
-            yield read_text(command.folder / word.partition("[")[0] / "pyproject.toml")
+    for arg in command.argv[1:]:
+        if arg.endswith("pyproject.toml"):
+            yield read_text(command.folder / arg)
+        elif arg.startswith((".", "/")):
+            yield read_text(command.folder / arg.partition("[")[0] / "pyproject.toml")
 
 
 def _add_argument(named: NamedFiles, text: str, environ: Mapping[str, str]) -> None:

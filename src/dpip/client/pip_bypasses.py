@@ -8,7 +8,7 @@ pip is not always the command itself. It may be a part of it, as in `uv run pip 
 Arguments are checked for each pip that can be found, and settings for any command that may run one.
 
 This is no parser of pip's command line: it does not know which options take a value. So where a
-word can be read in two ways, it takes the one that reports an option. The caller decides what
+argument can be read in two ways, it takes the one that reports an option. The caller decides what
 follows (`without_node.py`).
 """
 
@@ -90,8 +90,8 @@ class PipOption(NamedTuple):
 
 def unsafe_options(command: ToolCommand) -> list[PipOption]:
     """Return the options that a pip of this command would get, except those known to be safe."""
-    pips = list(_pip_commands(command.words))
-    if command.program == "uv" and "run" not in command.words and not pips:
+    pips = list(_pip_commands(command.argv))
+    if command.program == "uv" and "run" not in command.argv and not pips:
         # uv reads nothing of this.
         return []
     options = [
@@ -116,7 +116,7 @@ def first_unknown(options: Sequence[PipOption], command: ToolCommand) -> PipOpti
     if argument := next((option for option in options if option.is_argument), None):
         return argument
     # Other programs have variables such as PIP_VERSION, so only pip can tell which are its own.
-    pips, environ = _pip_commands(command.words), command.environ
+    pips, environ = _pip_commands(command.argv), command.environ
     pythons = (python for arguments in pips for python in _pythons(arguments, environ))
     python = next(filter(Path.is_file, pythons), None) or environment_python(environ)
     names = option_names(python, environ)
@@ -128,16 +128,16 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
     if package_tool(command) == "pip":
         yield command
         return
-    # A word with spaces may be a script, as in `sh -c 'cd app && pip install six'`.
-    scripts = [word for word in command if len(word.split()) > 1]
+    # An argument with spaces may be a script, as in `sh -c 'cd app && pip install six'`.
+    scripts = [arg for arg in command if len(arg.split()) > 1]
     for arguments in (command, *(each for script in scripts for each in _shell_commands(script))):
         if pip := _pip_among(arguments):
             yield pip
-        for before, word in pairwise(("", *arguments)):
-            name, _, value = word.partition("=")
+        for before, arg in pairwise(("", *arguments)):
+            name, _, value = arg.partition("=")
             if before in _FOR_PIP:
                 # pip-compile --pip-args '--retries 1'
-                yield ["pip", *word.split()]
+                yield ["pip", *arg.split()]
             elif name in _FOR_PIP:
                 # pipenv sync --extra-pip-args=--pre
                 yield ["pip", *value.split()]
@@ -151,7 +151,7 @@ def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
         (at for at in starts if arguments[at - 1] not in {"--with", "--from"}), len(arguments)
     )
     before, pip = arguments[:start], arguments[start:]
-    if any(Path(word).stem == "uv" for word in before) and "run" not in before:
+    if any(Path(arg).stem == "uv" for arg in before) and "run" not in before:
         return ()  # `uv pip install` is a command of uv, with options of its own
     if _COMMANDS.isdisjoint(pip):
         return ()  # `npm install pip --save` runs no pip, and `pip show` asks no index
@@ -159,7 +159,7 @@ def _pip_among(arguments: Sequence[str]) -> Sequence[str]:
 
 
 def _shell_commands(text: str) -> list[list[str]]:
-    """Return the commands that a word has for a shell."""
+    """Return the commands that an argument has for a shell."""
     if inner := re.search(_SUBSTITUTION, text):
         # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
         outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"
@@ -171,33 +171,33 @@ def _shell_commands(text: str) -> list[list[str]]:
     try:
         arguments = list(lexer)
     except ValueError:
-        # A quote is not closed. The word may be no script at all, but a text such as "it's done".
+        # A quote is not closed. The argument may be no script at all, but a text such as "it's done".
         arguments = text.split()
-    # The lexer joins adjacent punctuation, so `(a); b` has the word `);`.
-    groups = groupby(arguments, lambda word: bool(re.fullmatch(r"[;&|\n]+", word.strip("()"))))
+    # The lexer joins adjacent punctuation, so `(a); b` has the argument `);`.
+    groups = groupby(arguments, lambda arg: bool(re.fullmatch(r"[;&|\n]+", arg.strip("()"))))
     return [list(group) for is_separator, group in groups if not is_separator]
 
 
 def _is_local(arguments: Sequence[str]) -> bool:
     """Return whether a command of pip certainly asks no index."""
-    # Either word may be a value, as in `pip --log show install six`.
+    # Either argument may be a value, as in `pip --log show install six`.
     return _COMMANDS.isdisjoint(arguments) and not _LOCAL_COMMANDS.isdisjoint(arguments)
 
 
 def _in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
-    # The options before the word that names pip are Python's.
+    # The options before the argument that names pip are Python's.
     start = next(
         (at for at in range(len(arguments)) if package_tool(arguments[: at + 1]) == "pip"), 0
     )
-    for before, word in pairwise(arguments[start:]):
-        if not word.startswith("-") or _SAFE_LETTERS.fullmatch(word):
+    for before, arg in pairwise(arguments[start:]):
+        if not arg.startswith("-") or _SAFE_LETTERS.fullmatch(arg):
             continue
-        # In `-C --build-option=x`, the second word is for the build backend. But `before` may be a
+        # In `-C --build-option=x`, the second argument is for the build backend. But `before` may be a
         # value itself, as in `--log -C --proxy=URL`, so what looks like a bypass always counts.
-        looks_like_bypass = word.startswith(("--pro", "--no-pro"))
+        looks_like_bypass = arg.startswith(("--pro", "--no-pro"))
         if before in _FOR_BUILDS and not looks_like_bypass:
             continue
-        shown = word.partition("=")[0]
+        shown = arg.partition("=")[0]
         name = shown.removeprefix("--")
         if name and name not in SAFE:
             # pip takes the beginning of a name. `--pro` is a bypass for some of its commands.

@@ -38,4 +38,4 @@ def command_name(argv: Sequence[str]) -> str:
     """Return pip's command, which may follow options, as in `--quiet install flask`."""
     if not argv[0].startswith("-"):
         return argv[0]
-    return next((word for word in argv if word in LOCAL | REMOTE), "")
+    return next((arg for arg in argv if arg in LOCAL | REMOTE), "")

@@ -20,10 +20,10 @@ _SCRIPTS = {"__pip-runner__": "pip", "get-pip": "pip", "piptools": "pip-compile"
 
 def package_tool(command: Sequence[str]) -> str:
     """Return the package tool that a command line starts, such as "pip" or "uv"; else ""."""
-    words = iter(command)
-    path = PurePath(next(words, ""))
-    if _PYTHON.search(path.name) or any(PurePath(word).name in _STARTERS for word in command[1:2]):
-        path = PurePath(_script(words))
+    arguments = iter(command)
+    path = PurePath(next(arguments, ""))
+    if _PYTHON.search(path.name) or any(PurePath(arg).name in _STARTERS for arg in command[1:2]):
+        path = PurePath(_script(arguments))
     # pip and pipenv start files of their own packages.
     name = path.parent.name if path.name in {"__main__.py", "resolver.py"} else path.name
     # Nix has `.pip-wrapped`, and conda on Windows `pip-script.py`.
@@ -36,21 +36,21 @@ def package_tool(command: Sequence[str]) -> str:
 
 def may_start(tool: str, command: Sequence[str]) -> bool:
     """Return whether a command is a package tool, or may run it, as any script can."""
-    runs_others = "run" in command or any(PurePath(word).stem == "uvx" for word in command[:3])
+    runs_others = "run" in command or any(PurePath(arg).stem == "uvx" for arg in command[:3])
     return runs_others or package_tool(command) in {"", tool}
 
 
 def _script(arguments: Iterator[str]) -> str:
     """Return the script or the package that Python runs with these arguments."""
-    for word in arguments:
-        if re.fullmatch(r"-[bBdEiIOPqRsSuvx]*[WX]|--check-hash-based-pycs", word):
+    for arg in arguments:
+        if re.fullmatch(r"-[bBdEiIOPqRsSuvx]*[WX]|--check-hash-based-pycs", arg):
             next(arguments, "")
-        elif match := re.fullmatch(r"-[bBdEiIOPqRsSuvx]*([cm])(.*)", word, re.DOTALL):
+        elif match := re.fullmatch(r"-[bBdEiIOPqRsSuvx]*([cm])(.*)", arg, re.DOTALL):
             value = match[2] or next(arguments, "")
             if match[1] == "m":
                 return value.partition(".")[0]
             return "pip" if re.search(_IMPORT_OF_PIP, value) else ""
-        elif not word.startswith("-") and PurePath(word).name != "safe_path.py":
+        elif not arg.startswith("-") and PurePath(arg).name != "safe_path.py":
             # That script takes `-m` and `-c`, as Python does.
-            return word
+            return arg
     return ""

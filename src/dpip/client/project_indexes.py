@@ -120,14 +120,14 @@ def logins_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, t
 def _configured(command: ToolCommand) -> Iterator[NamedIndex]:
     yield from user_indexes(command.folder, command.environ)
     yield from project_indexes(command.project)
-    if may_start("pdm", command.words):
+    if may_start("pdm", command.argv):
         for source in pdm_sources(command.project, command.environ):
             yield NamedIndex(
                 url=str(source.get("url")),
                 tool="pdm",
                 for_all_names=not source.get("include_packages"),
             )
-    for option, value in _OPTION.findall(" ".join(command.words)):
+    for option, value in _OPTION.findall(" ".join(command.argv)):
         for url in _URL.findall(value):
             yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)
     yield from (NamedIndex(url, for_all_names=True) for url in command.files.index_urls)

@@ -60,7 +60,7 @@ def pip_command(
         with suppress(NoEnvironment):
             return pip_command(name, arguments, environ)
         return [str(environment_python({})), "-m", "pip", *arguments]
-    options = {word.partition("=")[0] for word in arguments}
+    options = {arg.partition("=")[0] for arg in arguments}
     if "--python" in options or environ.get("PIP_PYTHON"):
         return [str(environment_python(environ)), "-m", "pip", *arguments]
     python = target_python(environ)
@@ -100,7 +100,7 @@ def pip_process(
     python, _, _, *arguments = command
     target = named_python(arguments)
     # Of several `--python`, which may be abbreviated, pip takes the last.
-    options = {word.partition("=")[0] for word in arguments[2:]}
+    options = {arg.partition("=")[0] for arg in arguments[2:]}
     is_last = options.isdisjoint("--python"[:end] for end in range(4, 9))
     if target and is_last and python == sys.executable and (own := find_spec("pip")) and own.origin:
         runner = Path(own.origin).with_name("__pip-runner__.py")

@@ -208,7 +208,7 @@ def _add_variables(environ: dict[str, str], command: ToolCommand, url: str, upst
     """Add what certain tools need to the variables of the proxy. `url` is that of the node."""
     # After `dpip setup`, the node must be kept out of lock files. Variables that are set already,
     # by the user or for the proxy, take precedence.
-    own, name = command.environ, next((word for word in command.words if word in REMOTE), "")
+    own, name = command.environ, next((arg for arg in command.argv if arg in REMOTE), "")
     if command.program in {"pipenv", "pip-compile"}:
         environ |= without_setup(url, upstream, own) | environ
     elif name == "lock" and without_setup(url, upstream, own):

@@ -74,13 +74,13 @@ def run_through_node(
 
 def _is_pip(command: Sequence[str]) -> bool:
     """Return whether a command looks like `pip …`, `python -m pip …` or `uv pip …`."""
-    return any(Path(word).stem in {"pip", "pip3"} for word in command[:3])
+    return any(Path(arg).stem in {"pip", "pip3"} for arg in command[:3])
 
 
 def _only_installs(command: Sequence[str]) -> bool:
     """Return whether a command is one of pip or `uv pip` that writes down no URLs of files."""
     is_pip = _is_pip(command) or package_tool(command) == "pip"
-    has_report = any(word.startswith("--report") for word in command)
+    has_report = any(arg.startswith("--report") for arg in command)
     return is_pip and not has_report and not {"install", "sync", "download"}.isdisjoint(command)
 
 

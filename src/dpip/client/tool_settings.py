@@ -84,7 +84,7 @@ def has_own_certificates(command: ToolCommand) -> bool:
         return True
     if any(name.startswith("POETRY_CERTIFICATES_") for name in command.environ):
         return True
-    tools = {Path(word).stem for word in command.words[:3]}
+    tools = {Path(arg).stem for arg in command.argv[:3]}
     if "poetry" in tools:
         return bool(table(read_toml(poetry_folder(command.environ) / "auth.toml"), "certificates"))
     sources = pdm_sources(command.folder, command.environ) if "pdm" in tools else ()
@@ -98,16 +98,16 @@ def own_proxy(command: ToolCommand) -> tuple[str, Path | str] | None:
         path = Path(environ.get("PIPENV_DOTENV_LOCATION") or command.project / ".env")
         if re.search(_PROXY_VARIABLE, read_text(path)):
             return "pipenv", path
-    if not may_start("uv", command.words):
+    if not may_start("uv", command.argv):
         return None
-    own = _words_of_uv(command)
-    names = [word.partition("=")[0] for word in own if word.startswith("--")]
+    own = _argv_of_uv(command)
+    names = [arg.partition("=")[0] for arg in own if arg.startswith("--")]
     names += [name for name, value in environ.items() if name.startswith("UV_") and value]
     if name := next(filter(_is_about_proxy, names), None):
         return "uv", name
-    # An option among the other words may be for uv or not, as in `uv run mypy --config-file a`.
+    # An option among the other arguments may be for uv or not, as in `uv run mypy --config-file a`.
     documents = settings_of_uv(own, folder, environ)
-    documents |= settings_of_uv(command.words, folder, environ)
+    documents |= settings_of_uv(command.argv, folder, environ)
     documents |= settings_in_scripts(command)
     return next((("uv", path) for path, each in documents.items() if _names_proxy(each)), None)
 
@@ -118,7 +118,7 @@ def fewer_downloads(command: ToolCommand) -> dict[str, str]:
     uv reaches an index over one connection, with HTTP/2. Through the proxy it would open fifty, and
     the node as many to the index. Their handshakes take longer than the files of most projects.
     """
-    own = _words_of_uv(command)
+    own = _argv_of_uv(command)
     # To resolve, uv needs many small pages, and those do gain from more connections.
     if "sync" not in own or not (command.project / "uv.lock").exists():
         return {}
@@ -144,13 +144,13 @@ def _is_about_proxy(name: str) -> bool:
     return "proxy" in name.lower() and "index" not in name.lower()
 
 
-def _words_of_uv(command: ToolCommand) -> list[str]:
-    """Return the words that are certainly for uv, and not for a program that it runs."""
+def _argv_of_uv(command: ToolCommand) -> list[str]:
+    """Return the arguments that are certainly for uv, and not for a program that it runs."""
     if command.tool != "uv":
         return []
-    words, is_uvx = command.words, command.program == "uvx"
-    end = 1 if is_uvx else words.index("run") + 1 if "run" in words else len(words)
-    return [*words[:end], *takewhile(lambda word: word.startswith("-"), words[end:])]
+    argv, is_uvx = command.argv, command.program == "uvx"
+    end = 1 if is_uvx else argv.index("run") + 1 if "run" in argv else len(argv)
+    return [*argv[:end], *takewhile(lambda arg: arg.startswith("-"), argv[end:])]
 
 
 def settings_of_uv(
@@ -186,12 +186,12 @@ def without_cert_option(command: Sequence[str]) -> tuple[list[str], dict[str, st
     The option would keep pip from trusting the proxy.
     """
     arguments, variables, rest = [], {}, iter(command)
-    for word in rest:
-        name, equals, value = word.partition("=")
+    for arg in rest:
+        name, equals, value = arg.partition("=")
         if name == "--cert" and (value := value if equals else next(rest, "")):
             variables["PIP_CERT"] = value
         else:
-            arguments.append(word)
+            arguments.append(arg)
     return arguments, variables
 
 

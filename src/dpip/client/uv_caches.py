@@ -36,16 +36,16 @@ class KnownCache(NamedTuple):
 
 def caches_of_command(command: ToolCommand) -> list[KnownCache]:
     """Return the caches that a uv may use which this command starts."""
-    words, folder, environ = command.words, command.folder, command.environ
-    # The variable may be a word too, as in `env UV_CACHE_DIR=cache uv sync`.
+    argv, folder, environ = command.argv, command.folder, command.environ
+    # The variable may be an argument too, as in `env UV_CACHE_DIR=cache uv sync`.
     names = [each.strip("'\";") for each in command.values("--cache-dir", VARIABLE)]
     names += [f"{each}/uv" for each in command.values("XDG_CACHE_HOME")]
     scripts = settings_in_scripts(command).values()
     names += [str(each["cache-dir"]) for each in scripts if "cache-dir" in each]
     # A script may run uv a second time, without that option. So the usual cache counts as well.
     if environ.get("UV_NO_CACHE", "").lower() not in {"1", "true"}:
-        names.append(environ.get(VARIABLE) or _configured(words, folder, environ))
-    bases = project_folders(words, folder, environ)
+        names.append(environ.get(VARIABLE) or _configured(argv, folder, environ))
+    bases = project_folders(argv, folder, environ)
     return _with_uv((base / os.path.expanduser(name) for name in names for base in bases), environ)  # noqa: PTH111
 
 

@@ -25,9 +25,9 @@ class Pip:
         self.asked += 1
         return self.answer
 
-    def again(self, *words: str, **environ: str) -> int:
+    def again(self, *argv: str, **environ: str) -> int:
         """Ask through the memory; return how often pip itself was asked so far."""
-        told = pip_config.cached_output(self.python, words or ("config",), environ, self.ask)
+        told = pip_config.cached_output(self.python, argv or ("config",), environ, self.ask)
         assert told == self.answer
         return self.asked
 

@@ -38,19 +38,19 @@ def only_pip_conf(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DPIP_CACHE_DIR", str(tmp_path / "cache"))
 
 
-def reaches(command: str, home: Path, *words: str) -> bool:
-    """Say whether a command gets `demo` from the index; `words` may name the index."""
+def reaches(command: str, home: Path, *argv: str) -> bool:
+    """Say whether a command gets `demo` from the index; `argv` may name the index."""
     if command == "resolve":
-        return "demo==1.0" in dpip("resolve", "demo", *words).stdout
+        return "demo==1.0" in dpip("resolve", "demo", *argv).stdout
     if command == "mirror":
-        environ = {"DPIP_HOME": str(home)} | ({"DPIP_INDEX_URL": words[1]} if words else {})
+        environ = {"DPIP_HOME": str(home)} | ({"DPIP_INDEX_URL": argv[1]} if argv else {})
         home.mkdir()
         rules = '[mirror]\nrequirements = ["names.txt"]\nwith-dependencies = true\n'
         (home / "mirror.toml").write_text(rules)
         (home / "names.txt").write_text("demo\n")
         dpip("mirror", "sync", **environ)
         return any((home / "archives").rglob(DEMO.filename))
-    with node(home, *words) as running:
+    with node(home, *argv) as running:
         try:
             with urllib.request.urlopen(f"{running.simple}demo/") as page:
                 return DEMO.filename in page.read().decode()
@@ -67,8 +67,8 @@ def test_a_proxy(tmp_path: Path, index: FixtureIndex, command: str, *, is_named:
         text = f"[global]\nproxy = {index.origin}\n"
         text += "" if is_named else f"index-url = {OUTSIDE}\n"
         (tmp_path / "pip.conf").write_text(text)
-        words = ("--index-url", OUTSIDE) if is_named else ()
-        assert reaches(command, tmp_path / "home", *words)
+        argv = ("--index-url", OUTSIDE) if is_named else ()
+        assert reaches(command, tmp_path / "home", *argv)
         assert index.requests
 
 

@@ -46,11 +46,11 @@ class Laptop:
         assert done.returncode == code, f"{command}\n{done.stdout}{done.stderr}{self.log()}"
         return done
 
-    def dpip(self, *words: object, code: int = 0) -> subprocess.CompletedProcess[str]:
-        return self.run(sys.executable, "-m", "dpip", *words, code=code)
+    def dpip(self, *argv: object, code: int = 0) -> subprocess.CompletedProcess[str]:
+        return self.run(sys.executable, "-m", "dpip", *argv, code=code)
 
-    def json(self, *words: object) -> Any:
-        return json.loads(self.dpip(*words, "--json").stdout)
+    def json(self, *argv: object) -> Any:
+        return json.loads(self.dpip(*argv, "--json").stdout)
 
     def create_environment(self) -> Path:
         """Create `.venv`, without pip, and return its Python."""

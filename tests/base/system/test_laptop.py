@@ -90,13 +90,13 @@ def test_the_laptop_tutorial(laptop: Laptop, index: PublicIndex) -> None:
                     (laptop.folder / name).mkdir()
                 case ["cd", name]:
                     laptop.folder /= name
-                case ["python3", *words]:
-                    laptop.run(sys.executable, *words)
-                case ["dpip", *words]:
-                    done = laptop.dpip(*words)
+                case ["python3", *argv]:
+                    laptop.run(sys.executable, *argv)
+                case ["dpip", *argv]:
+                    done = laptop.dpip(*argv)
                     assert not re.search("dpip: (no node|not cached)", done.stderr)
                     output += done.stdout
-                    if "--offline" in words:
+                    if "--offline" in argv:
                         index.stop()
                 case _:
                     pytest.fail(f"not a command for every system: {line}")

@@ -60,8 +60,8 @@ def ask(url: str, **headers: str) -> tuple[int, bytes]:
             return error.code, error.read()
 
 
-def command(home: Path, *words: str) -> Any:
+def command(home: Path, *argv: str) -> Any:
     """Run a dpip command in this process; return its output, parsed if it is JSON."""
     with redirect_stdout(StringIO()) as output:
-        assert main([*words, "--home", str(home)]) == 0
-    return json.loads(output.getvalue()) if "--json" in words else output.getvalue()
+        assert main([*argv, "--home", str(home)]) == 0
+    return json.loads(output.getvalue()) if "--json" in argv else output.getvalue()

@@ -37,10 +37,10 @@ def cache(home: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return Path("uv-cache").resolve()
 
 
-def uv(*words: str, program: str = "uv") -> bool:
+def uv(*argv: str, program: str = "uv") -> bool:
     """Run uv without dpip; return whether it has succeeded."""
     return (
-        subprocess.run([require(program, f"{program}/bin/uv"), *words], check=False).returncode == 0
+        subprocess.run([require(program, f"{program}/bin/uv"), *argv], check=False).returncode == 0
     )
 
 
@@ -63,14 +63,14 @@ def test_a_block_takes_only_its_own_from_the_cache(
         ("run", "other_job.py"),
         ("pip", "install", "--reinstall", "--target=site", "other"),
     ]
-    assert all(uv(*words, program=user) for words in (*blocked, *unrelated))
+    assert all(uv(*argv, program=user) for argv in (*blocked, *unrelated))
     remember_caches(home, [KnownCache(cache, cleaner and str(require(cleaner)))])
     with node(home):
         command(home, "block", "demo==2.0", "--why", "steals tokens")
-    assert not any(uv("--offline", *words, program=user) for words in blocked)
-    assert all(uv("--offline", *words, program=user) for words in unrelated)
+    assert not any(uv("--offline", *argv, program=user) for argv in blocked)
+    assert all(uv("--offline", *argv, program=user) for argv in unrelated)
     # The cache is sound: from the index itself, uv gets all of it again.
-    assert all(uv(*words, program=user) for words in blocked)
+    assert all(uv(*argv, program=user) for argv in blocked)
 
 
 @pytest.mark.process
@@ -154,7 +154,7 @@ def test_pip_takes_no_page_from_its_cache(
 
 @pytest.mark.process  # pip is asked where its settings are
 @pytest.mark.parametrize(
-    ("words", "site"),
+    ("args", "site"),
     [
         ("pip install --an-option-of-tomorrow=there", "there"),
         ("pip install -tthere", "there"),
@@ -174,7 +174,7 @@ def test_pip_takes_no_page_from_its_cache(
     ],
 )
 def test_installs_are_found_wherever_the_command_puts_them(
-    words: str, site: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    args: str, site: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -182,7 +182,7 @@ def test_installs_are_found_wherever_the_command_puts_them(
         Path(folder).mkdir(parents=True)
     Path("app/.venv/pyvenv.cfg").touch()
     Path("uv.toml").write_text('pip.target = "configured"')
-    arguments, environ = ["sh", "-c", words], {**os.environ, "PATH": f"{tmp_path}/python/bin"}
+    arguments, environ = ["sh", "-c", args], {**os.environ, "PATH": f"{tmp_path}/python/bin"}
     before = Installs(arguments, environ, [])
     Path(site.format(home=tmp_path), "demo-2.0.dist-info").mkdir(parents=True)
     [copy] = Installs(arguments, environ, []).since(before)
@@ -228,7 +228,7 @@ def test_variables_name_the_environment(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize(
-    ("words", "is_reused"),
+    ("argv", "is_reused"),
     [
         (["./my job.py"], True),
         (["sh", "-c", "uvx demo"], True),
@@ -237,12 +237,12 @@ def test_variables_name_the_environment(tmp_path: Path, monkeypatch: pytest.Monk
     ],
 )
 def test_a_kept_environment_is_found_however_uv_is_started(
-    words: list[str], is_reused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    argv: list[str], is_reused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("my job.py").write_text("#!/usr/bin/env -S uv run --script\n")
     kept = kept_environment(tmp_path, "my-job-0123", {}).parent
-    found = reused_environments(words, {}, [UvCache(KnownCache(tmp_path, ""))])
+    found = reused_environments(argv, {}, [UvCache(KnownCache(tmp_path, ""))])
     assert found == ({kept} if is_reused else set())
 
 
@@ -320,10 +320,10 @@ def test_with_rules_dpip_still_does_the_job_itself(home: Path) -> None:
 
 
 def test_the_caches_of_a_command(tmp_path: Path) -> None:
-    def folders(*words: str, **environ: str) -> list[str]:
+    def folders(*argv: str, **environ: str) -> list[str]:
         environ |= {"XDG_CACHE_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path / "none")}
         return [
-            each.folder.name for each in caches_of_command(ToolCommand(words, tmp_path, environ))
+            each.folder.name for each in caches_of_command(ToolCommand(argv, tmp_path, environ))
         ]
 
     assert folders("uv", "sync") == ["cache" if sys.platform == "win32" else "uv"]

@@ -218,18 +218,16 @@ class Case:
     def _write(self, name: str, text: str) -> None:
         (self._folder / name).write_text(f"{text}\n")
 
-    def _run(
-        self, *words: str, check: bool = True, **more: str
-    ) -> subprocess.CompletedProcess[str]:
+    def _run(self, *argv: str, check: bool = True, **more: str) -> subprocess.CompletedProcess[str]:
         environ = os.environ | more | {"DPIP_CACHE_DIR": str(self._folder / "packed")}
         if self.cell.way is not Way.PACKED:
             del environ["DPIP_CACHE_DIR"]
         if self.cell.source is Source.INSTALLED:
             environ["PIP_PYTHON"] = environ["UV_PYTHON"] = str(self._folder / ".venv/bin/python")
         done = subprocess.run(
-            words, cwd=self._folder, env=environ, capture_output=True, text=True, check=False
+            argv, cwd=self._folder, env=environ, capture_output=True, text=True, check=False
         )
-        print(self.cell, words, done.returncode, done.stderr)
+        print(self.cell, argv, done.returncode, done.stderr)
         assert not (check and done.returncode)
         return done
 
@@ -257,8 +255,8 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[CachedInd
 def tried(cells: Sequence[Cell], index: CachedIndex, *, with_rules: bool) -> dict[Cell, Outcome]:
     """Return what happens in some cells of one column."""
 
-    def do(*words: str) -> str:
-        done = dpip(*words)
+    def do(*argv: str) -> str:
+        done = dpip(*argv)
         assert done.returncode == 0, done.stderr
         return done.stdout
 

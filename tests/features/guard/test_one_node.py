@@ -47,8 +47,8 @@ def home(tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -
     dpip("node", "stop")
 
 
-def said(*words: str, fails: bool) -> str:
-    done = dpip(*words)
+def said(*argv: str, fails: bool) -> str:
+    done = dpip(*argv)
     assert bool(done.returncode) == fails, done.stderr
     [line] = [line for line in done.stderr.splitlines() if line.startswith("dpip: ")]
     return line
@@ -212,8 +212,8 @@ def test_alarms_in_status_metrics_and_explain(home: Path, index: FixtureIndex) -
         assert "alarm (vanished)" in command(home, "rules", "explain", "demo==2.0")
         assert "alarm" not in command(home, "rules", "explain", "demo==1.0")
 
-        for words in ([], ["demo==1.0"], ["demo==2.0", "other"]):
-            assert main(["rules", "dismiss", *words, "--home", str(home)]) == 2
+        for argv in ([], ["demo==1.0"], ["demo==2.0", "other"]):
+            assert main(["rules", "dismiss", *argv, "--home", str(home)]) == 2
         assert b"dpip rules dismiss demo==2.0" in ask(f"{running.url}/")[1]
         assert f"Dismissed vanished: {NEW.filename}" in command(home, "rules", "dismiss", "Demo")
         assert b'dpip_guard_alarms{kind="vanished"} 0.0' in ask(f"{running.url}/metrics")[1]

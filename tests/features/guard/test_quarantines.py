@@ -57,8 +57,8 @@ def quarantine(index: FixtureIndex, running: LocalNode) -> None:
     assert not filenames(running.url, "demo")
 
 
-def succeeds(*words: str) -> None:
-    done = dpip(*words)
+def succeeds(*argv: str) -> None:
+    done = dpip(*argv)
     assert (done.returncode, "quarantine" in done.stderr) == (0, False), done.stderr
 
 

@@ -42,21 +42,21 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalNo
             yield started
 
 
-def run(*words: str | Path) -> tuple[int, str]:
+def run(*argv: str | Path) -> tuple[int, str]:
     """Return the exit code and the output of a tool, without its line breaks."""
     environ = os.environ | {"UV_PYTHON": sys.executable, "UV_CACHE_DIR": str(Path.cwd() / "cache")}
-    done = subprocess.run(words, capture_output=True, text=True, check=False, env=environ)
+    done = subprocess.run(argv, capture_output=True, text=True, check=False, env=environ)
     return done.returncode, " ".join((done.stdout + done.stderr).split())
 
 
 def install(tool: str, running: LocalNode, *arguments: str) -> tuple[int, str]:
-    words = ("install", "--dry-run", "--target", "target", *arguments)
+    argv = ("install", "--dry-run", "--target", "target", *arguments)
     if tool == "uv":
-        return run(require("uv"), "pip", *words)
+        return run(require("uv"), "pip", *argv)
     if tool == "old-uv":
         uv = require("old-uv", "old-uv/bin/uv")
-        return run(uv, "--no-config", "--no-cache", "pip", *words, "-i", running.simple)
-    return run(require(tool, f"{tool}/bin/python"), "-m", "pip", *words, "-i", running.simple)
+        return run(uv, "--no-config", "--no-cache", "pip", *argv, "-i", running.simple)
+    return run(require(tool, f"{tool}/bin/python"), "-m", "pip", *argv, "-i", running.simple)
 
 
 def block(running: LocalNode, subject: str) -> None:

@@ -81,18 +81,18 @@ def prepare(seed: int, sides: Sides, main: FixtureIndex, extra: FixtureIndex) ->
     options = [["--extra-index-url", extra.url]] * has_extra_index + [["--pre"]] * (
         chance.random() < 0.15
     )
-    words = ["download", "-d", "saved"] if chance.random() < 0.15 else ["install", "--no-compile"]
-    words += ["-i", main.url, *["--no-deps"] * (chance.random() < 0.05)]
-    if words[0] == "install" and chance.random() < 0.2:
-        words += ["-U", "--upgrade-strategy", chance.choice(["only-if-needed", "eager"])]
+    argv = ["download", "-d", "saved"] if chance.random() < 0.15 else ["install", "--no-compile"]
+    argv += ["-i", main.url, *["--no-deps"] * (chance.random() < 0.05)]
+    if argv[0] == "install" and chance.random() < 0.2:
+        argv += ["-U", "--upgrade-strategy", chance.choice(["only-if-needed", "eager"])]
     if chance.random() < 0.25:
         limits = [name + chance.choice(SPECIFIERS) for name in chance.sample(NAMES, 2)]
         (sides.folder / "c.txt").write_text("\n".join(limits))
-        words += ["-c", "c.txt"]
+        argv += ["-c", "c.txt"]
     if chance.random() < 0.5:
-        return [*words, *(word for option in options for word in option), *wanted]
+        return [*argv, *(arg for option in options for arg in option), *wanted]
     (sides.folder / "r.txt").write_text("\n".join([*map(" ".join, options), *wanted]))
-    return [*words, "-r", "r.txt"]
+    return [*argv, "-r", "r.txt"]
 
 
 def try_seeds(folder: Path, pip: str, seeds: range) -> tuple[Counter[str], list[str]]:

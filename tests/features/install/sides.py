@@ -136,19 +136,19 @@ class Sides:
             layout = wheel_install.Layout(str(site))
             wheel_install.install(str(wheel), str(self.prefix), scripts, layout)
 
-    def by_pip(self, *words: str, **variables: str) -> Outcome:
+    def by_pip(self, *argv: str, **variables: str) -> Outcome:
         assert self._server.stdin is not None
         assert self._server.stdout is not None
         log = self.folder / "pip.log"
-        print(json.dumps([words, variables, str(log)]), file=self._server.stdin, flush=True)
+        print(json.dumps([argv, variables, str(log)]), file=self._server.stdin, flush=True)
         return Outcome(int(self._server.stdout.readline()), log.read_text(), self.files())
 
-    def by_dpip(self, *words: str, **variables: str) -> Outcome:
+    def by_dpip(self, *argv: str, **variables: str) -> Outcome:
         """Run dpip's own way. If it leaves the job to pip, pip is not run."""
         # These two are what a proxy would add.
         bundle = self.environ.get("SSL_CERT_FILE", os.devnull)
         environ = {"DPIP_OUTSIDE": "{}", "REQUESTS_CA_BUNDLE": bundle, **self.environ, **variables}
-        command = [str(self._pip), "-m", "pip", "--python", str(self.python), *words, "-v"]
+        command = [str(self._pip), "-m", "pip", "--python", str(self.python), *argv, "-v"]
         with (
             contextlib.chdir(self.folder),
             contextlib.redirect_stdout(io.StringIO()) as output,
@@ -167,7 +167,7 @@ class Sides:
             self._facts[question] = PythonProbe(command, options).answer()
         return SimpleNamespace(answer=lambda: self._facts[question])
 
-    def compare(self, *words: str, ignored: str = "", **variables: str) -> Outcome:
+    def compare(self, *argv: str, ignored: str = "", **variables: str) -> Outcome:
         """Assert that dpip leaves what pip leaves, or changes nothing. Returns dpip's outcome.
 
         Files with the text `ignored` in their path do not count, nor do their rows in RECORD.
@@ -175,18 +175,18 @@ class Sides:
         self._ignored = ignored
         self.reset()
         before = self.files()
-        ours = self.by_dpip(*words, **variables)
+        ours = self.by_dpip(*argv, **variables)
         if ours.left_to_pip:
             assert ours.files == before, "dpip has changed something before it gave up"
             return ours
         self.reset()
-        theirs = self.by_pip(*words, **variables)
+        theirs = self.by_pip(*argv, **variables)
         paths = ours.files.keys() | theirs.files.keys()
         different = sorted(x for x in paths if ours.files.get(x) != theirs.files.get(x))
         shown = [
             f"{x}: {ours.files.get(x)!r:.600} != {theirs.files.get(x)!r:.600}" for x in different
         ]
-        report = "\n".join([" ".join(words), *shown[:8], ours.output, theirs.output])
+        report = "\n".join([" ".join(argv), *shown[:8], ours.output, theirs.output])
         assert (ours.code, different) == (theirs.code, []), report
         assert ours.messages() == theirs.messages(), report
         return ours

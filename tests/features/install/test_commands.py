@@ -70,17 +70,17 @@ class Installs:
         self._variables = {"VIRTUAL_ENV": str(self._venv), "DPIP_PORT": "0"}
         self._variables |= dict.fromkeys(("PIP_INDEX_URL", "DPIP_INDEX_URL"), index.url)
 
-    def again(self, *words: str) -> str:
+    def again(self, *argv: str) -> str:
         """Return the output of an install into the environment as it is."""
-        done = dpip("install", "-v", *words, **self._variables)
+        done = dpip("install", "-v", *argv, **self._variables)
         assert done.returncode == 0, done.stderr
         return done.stdout + done.stderr
 
-    def without_pip(self, *words: str) -> str:
+    def without_pip(self, *argv: str) -> str:
         """Return the output of an install into a new environment, which dpip must do itself."""
         shutil.rmtree(self._venv, ignore_errors=True)
         venv.create(self._venv, symlinks=True)
-        output = self.again(*words)
+        output = self.again(*argv)
         assert "dpip has done the job" in output, output
         return output
 
@@ -100,8 +100,8 @@ def test_a_file_that_is_named_by_its_hash_installs_after_its_index_has_deleted_i
         )
         assert WHY_DELETED not in installs.without_pip("-r", str(hashed))
         index.projects["lamp"].remove(lamp)
-        for words in (["-r", str(hashed)], ["-r", str(lock)]):
-            assert WHY_DELETED in installs.without_pip(*words)
+        for argv in (["-r", str(hashed)], ["-r", str(lock)]):
+            assert WHY_DELETED in installs.without_pip(*argv)
         assert "installed lamp-1.0" in installs.without_pip(f"lamp @ {url}#sha256={lamp.sha256}")
 
 
@@ -124,12 +124,12 @@ def test_pip_replaces_an_editable_project_that_dpip_has_installed(tmp_path: Path
     (tmp_path / "room").mkdir()
     for name, data in project_files(wheel("room", "1.0", requires=["lamp"])).items():
         (tmp_path / "room" / name).write_bytes(data)
-    words = ["-e", str(tmp_path / "room"), "--no-build-isolation"]
+    argv = ["-e", str(tmp_path / "room"), "--no-build-isolation"]
     with FixtureIndex() as index:
         index.add("lamp", wheel("lamp", "1.0"))
         installs = Installs(tmp_path, index)
-        assert "Successfully installed lamp-1.0 room-1.0" in installs.without_pip(*words)
-        output = installs.again(*words)
+        assert "Successfully installed lamp-1.0 room-1.0" in installs.without_pip(*argv)
+        output = installs.again(*argv)
     assert "pip does the job: a project from a path or a URL is installed already" in output
     assert "Successfully uninstalled room-1.0" in output
     assert "Successfully installed room-1.0" in output
@@ -137,10 +137,10 @@ def test_pip_replaces_an_editable_project_that_dpip_has_installed(tmp_path: Path
 
 @pytest.mark.process
 def test_both_ways_go_through_the_node_and_obey_its_rules(tmp_path: Path) -> None:
-    def install(*words: str, **more: str) -> tuple[str, str]:
+    def install(*argv: str, **more: str) -> tuple[str, str]:
         venv.create(tmp_path / "venv", clear=True, symlinks=True)
         variables = {"VIRTUAL_ENV": str(tmp_path / "venv"), "PIP_INDEX_URL": index.url, **more}
-        done = dpip("install", "-v", *words, DPIP_PORT="0", **variables)
+        done = dpip("install", "-v", *argv, DPIP_PORT="0", **variables)
         installers = tmp_path.glob("venv/lib/*/site-packages/lamp-*/INSTALLER")
         return done.stdout + done.stderr, "".join(path.read_text() for path in installers)
 

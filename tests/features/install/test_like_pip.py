@@ -168,9 +168,9 @@ def test_download_for_another_platform(sides: Sides, index: FixtureIndex) -> Non
     plain = wheel("bulb", "2.0")
     for tags in ("cp312-cp312-win_amd64", "cp310-abi3-win_amd64", "cp312-cp312-win32"):
         index.add("bulb", dataclasses.replace(plain, filename=f"bulb-2.0-{tags}.whl"))
-    words = ["download", "lamp", "-d", "saved", "--platform=win_amd64", "--python-version", "3.12"]
-    assert "--only-binary" in sides.compare(*words).left_to_pip
-    done = sides.compare(*words, "--only-binary", ":all:")
+    argv = ["download", "lamp", "-d", "saved", "--platform=win_amd64", "--python-version", "3.12"]
+    assert "--only-binary" in sides.compare(*argv).left_to_pip
+    done = sides.compare(*argv, "--only-binary", ":all:")
     assert "Saved ./saved/bulb-2.0-cp312-cp312-win_amd64.whl" in done.output
 
 
@@ -193,9 +193,9 @@ def test_a_page_of_a_type_that_pip_does_not_read_is_left_to_it(
     index.switches.json = False
     _, body = index.page("bulb")
     monkeypatch.setattr(index, "page", lambda _name: ("application/xhtml+xml", body))
-    words = ["install", "bulb", option.format(index.url), *["--no-index"] * ("links" in option)]
-    assert "Content-Type" in sides.compare(*words).left_to_pip
-    assert sides.by_pip(*words).code == 1
+    argv = ["install", "bulb", option.format(index.url), *["--no-index"] * ("links" in option)]
+    assert "Content-Type" in sides.compare(*argv).left_to_pip
+    assert sides.by_pip(*argv).code == 1
 
 
 @pytest.mark.full_except("pip")

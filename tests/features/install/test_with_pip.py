@@ -46,8 +46,8 @@ def environ(tmp_path: Path) -> dict[str, str]:
     }
 
 
-def pip(tmp_path: Path, *words: str) -> list[str]:
-    return [sys.executable, "-m", "pip", "--python", str(tmp_path / "venv/bin/python"), *words]
+def pip(tmp_path: Path, *argv: str) -> list[str]:
+    return [sys.executable, "-m", "pip", "--python", str(tmp_path / "venv/bin/python"), *argv]
 
 
 def contents(folder: Path) -> dict[Path, bytes]:
@@ -90,9 +90,9 @@ def test_the_same_sources_are_compiled_once_whatever_record_claims(
         """Return what the module prints, and the inodes in the store: a new entry has a new one."""
         path.write_bytes(zip_bytes(members | {"other/__init__.py": source}))
         assert run_pip(pip(tmp_path, "install", "--force-reinstall", "other"), environ) == 0
-        words = [str(tmp_path / "venv/bin/python"), "-c", "import other"]
+        argv = [str(tmp_path / "venv/bin/python"), "-c", "import other"]
         entries = {each.stat().st_ino for each in tmp_path.glob("home/bytecode/*")}
-        return subprocess.check_output(words).strip(), entries
+        return subprocess.check_output(argv).strip(), entries
 
     printed, entries = install(b"print(1)")
     assert (printed, len(entries)) == (b"1", 1)

@@ -31,11 +31,11 @@ def upstream() -> FixtureIndex:
     return index
 
 
-def mirror(home: Path, *words: str) -> tuple[int, dict[str, Any]]:
+def mirror(home: Path, *argv: str) -> tuple[int, dict[str, Any]]:
     # The command would start a node as a process, which takes much longer.
-    needs_node = words[0] == "sync" and read_record(home) is None
+    needs_node = argv[0] == "sync" and read_record(home) is None
     with node(home) if needs_node else contextlib.nullcontext():
-        done = dpip("mirror", *words, "--home", str(home), "--json")
+        done = dpip("mirror", *argv, "--home", str(home), "--json")
     assert done.stdout, done.stderr
     return done.returncode, json.loads(done.stdout)
 
@@ -50,8 +50,8 @@ def get(url: str) -> dict[str, Any]:
 
 def test_filtered_mirror_serves_its_files_without_upstream(tmp_path: Path) -> None:
     with upstream() as index:
-        words = ["--allow", "Flask", "--latest", "2", "--no-sdists", "--index-url", index.url]
-        made = dpip("mirror", "init", "--home", str(tmp_path), *words)
+        argv = ["--allow", "Flask", "--latest", "2", "--no-sdists", "--index-url", index.url]
+        made = dpip("mirror", "init", "--home", str(tmp_path), *argv)
         assert made.returncode == 0, made.stderr
         code, answer = mirror(tmp_path, "sync")
         assert (code, answer["round"]["files"], answer["complete"]) == (0, 2, True)
@@ -92,15 +92,15 @@ def test_invalid_rules_are_not_written(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [("--latest", "0"), ("--max-size", "0"), ("--max-size", "-1")],
 )
 def test_a_bound_that_would_hide_everything_is_not_written(
-    tmp_path: Path, words: tuple[str, str]
+    tmp_path: Path, argv: tuple[str, str]
 ) -> None:
-    done = dpip("mirror", "init", "--home", str(tmp_path), *words)
+    done = dpip("mirror", "init", "--home", str(tmp_path), *argv)
     assert done.returncode == 2
-    assert words[0].removeprefix("--") in done.stderr
+    assert argv[0].removeprefix("--") in done.stderr
     assert not (tmp_path / "mirror.toml").exists()
 
 
@@ -206,9 +206,9 @@ def test_dependencies_are_mirrored_with_what_needs_them(tmp_path: Path) -> None:
         index.add("click", *(wheel("click", version) for version in ("1.0", "2.0", "3.0")))
         index.add("tomli", wheel("tomli", "1.0"))
         index.add("stranger", wheel("stranger", "1.0"))
-        words = ["--allow", "flask", "--with-dependencies", "--latest", "2"]
-        words += ["--python", "3.11", "--python", "3.12", "--platform", "linux"]
-        done = dpip("mirror", "init", "--home", str(tmp_path), *words, "--index-url", index.url)
+        argv = ["--allow", "flask", "--with-dependencies", "--latest", "2"]
+        argv += ["--python", "3.11", "--python", "3.12", "--platform", "linux"]
+        done = dpip("mirror", "init", "--home", str(tmp_path), *argv, "--index-url", index.url)
         assert done.returncode == 0, done.stderr
         code, answer = mirror(tmp_path, "sync")
         assert (code, answer["projects"]) == (0, 4)

@@ -33,10 +33,10 @@ PYTHONS = [f"{sys.version_info.major}.{sys.version_info.minor + more}" for more 
 NOWHERE = "http://127.0.0.1:9/simple/"
 
 
-def mirrored(home: Path, *words: str) -> None:
+def mirrored(home: Path, *argv: str) -> None:
     """Make a mirror of flask with its dependencies, sync it, and verify it."""
-    pythons = [word for python in PYTHONS for word in ("--python", python)]
-    made = dpip("mirror", "init", "--home", str(home), *RULES, *pythons, *words)
+    pythons = [arg for python in PYTHONS for arg in ("--python", python)]
+    made = dpip("mirror", "init", "--home", str(home), *RULES, *pythons, *argv)
     assert made.returncode == 0, made.stderr
     done = dpip("mirror", "sync", "--home", str(home), "--json")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -149,9 +149,9 @@ def recorded() -> Iterator[str]:
 def test_a_recorded_upstream_is_cut_off(recorded: str, tmp_path: Path) -> None:
     home, wanted = tmp_path / "home", "boto3"
     rules = ["--allow", wanted, "--with-dependencies", "--latest", "1", "--no-sdists"]
-    pythons = [word for python in PYTHONS for word in ("--python", python)]
-    words = [*rules, *pythons, "--platform", "linux", "--index-url", recorded]
-    assert dpip("mirror", "init", "--home", str(home), *words).returncode == 0
+    pythons = [arg for python in PYTHONS for arg in ("--python", python)]
+    argv = [*rules, *pythons, "--platform", "linux", "--index-url", recorded]
+    assert dpip("mirror", "init", "--home", str(home), *argv).returncode == 0
     done = dpip("mirror", "sync", "--home", str(home))
     assert done.returncode == 0, done.stdout + done.stderr
     with node(home, "--offline") as mirror:

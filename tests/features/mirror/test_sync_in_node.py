@@ -83,13 +83,13 @@ def test_a_node_with_other_settings_is_neither_used_nor_stopped(
     home: Path, index: FixtureIndex
 ) -> None:
     sync, other = ("mirror", "sync", "--home", str(home)), "http://127.0.0.1:9/simple/"
-    for flags, words, code, reason in (
+    for flags, argv, code, reason in (
         (["--offline"], [], 2, "while its node is offline"),
         (["--index-url", other], [], 5, f"the node's upstream is {other}"),
         ([], ["--index-url", other], 5, "DPIP_INDEX_URL would change it"),
     ):
         with node(home, *flags):
-            done = dpip(*sync, *words)
+            done = dpip(*sync, *argv)
             assert (done.returncode, reason in done.stderr) == (code, True), done.stderr
             assert read_record(home) is not None
     assert index.count("/simple/demo") == 0

@@ -22,8 +22,8 @@ def sync(home: Path) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def verify(home: Path, *words: str) -> tuple[int, dict[str, Any]]:
-    done = dpip("store", "verify", "--home", str(home), "--json", *words)
+def verify(home: Path, *argv: str) -> tuple[int, dict[str, Any]]:
+    done = dpip("store", "verify", "--home", str(home), "--json", *argv)
     return done.returncode, json.loads(done.stdout)
 
 
@@ -57,6 +57,6 @@ def test_what_could_not_be_checked_is_told_apart(tmp_path: Path) -> None:
 
 
 def test_an_index_cannot_be_compared_offline(tmp_path: Path) -> None:
-    words = ("store", "verify", "--index", "packages.example", "--home", str(tmp_path))
-    refused = dpip(*words, DPIP_OFFLINE="1")
+    argv = ("store", "verify", "--index", "packages.example", "--home", str(tmp_path))
+    refused = dpip(*argv, DPIP_OFFLINE="1")
     assert (refused.returncode, "offline" in refused.stderr) == (2, True)

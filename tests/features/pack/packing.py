@@ -20,11 +20,11 @@ def build_wheel(directory, config_settings=None, metadata_directory=None):
 """
 
 
-def pack(tmp_path: Path, index: FixtureIndex, *words: str, code: int = 0) -> Path:
+def pack(tmp_path: Path, index: FixtureIndex, *argv: str, code: int = 0) -> Path:
     """Run `dpip pack`, check its exit code, and return the path of the archive."""
     out = tmp_path / "app.pyz"
     places = ["-o", str(out), "--index-url", index.url, "--cache-dir", str(tmp_path / "cache")]
-    assert main(["pack", *words, *places]) == code
+    assert main(["pack", *argv, *places]) == code
     return out
 
 

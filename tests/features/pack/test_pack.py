@@ -72,9 +72,9 @@ def environ(archive: Path, **changes: str) -> dict[str, str]:
     return {name: value for name, value in {**os.environ, **own, **changes}.items() if value}
 
 
-def start(archive: Path, *words: str, python: str = "", **changes: str) -> tuple[int, str, str]:
+def start(archive: Path, *argv: str, python: str = "", **changes: str) -> tuple[int, str, str]:
     done = subprocess.run(
-        [python or sys.executable, str(archive), *words],
+        [python or sys.executable, str(archive), *argv],
         capture_output=True, text=True, check=False, env=environ(archive, **changes),
         cwd=archive.parent,
     )  # fmt: skip
@@ -183,7 +183,7 @@ def test_an_included_wheel_is_verified(index: FixtureIndex, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("argv", "said"),
     [
         (["-m", "app.cli"], "as a module"),
         (["-m", "app.cli:main"], "app with lib 2.0 ['a b']"),
@@ -192,10 +192,10 @@ def test_an_included_wheel_is_verified(index: FixtureIndex, tmp_path: Path) -> N
     ],
 )
 def test_the_program_can_be_chosen(
-    index: FixtureIndex, tmp_path: Path, words: list[str], said: str
+    index: FixtureIndex, tmp_path: Path, argv: list[str], said: str
 ) -> None:
     (tmp_path / "lib.py").write_text("raise SystemExit('from the current directory')")
-    assert start(pack(tmp_path, index, "app", *words), "a b")[1:] == (said, "")
+    assert start(pack(tmp_path, index, "app", *argv), "a b")[1:] == (said, "")
 
 
 IN_A_VIRTUAL_ENVIRONMENT = """
@@ -335,8 +335,8 @@ def test_another_python_or_platform_is_told_what_is_needed(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
     index.projects["lib"] = [tagged(wheel("lib", "2.0"), "py3-none-manylinux2014_s390x")]
-    words = ["--python-platform=s390x-unknown-linux-gnu", "--python-version=3.9+"]
-    code, _, err = start(pack(tmp_path, index, "app", *words))
+    argv = ["--python-platform=s390x-unknown-linux-gnu", "--python-version=3.9+"]
+    code, _, err = start(pack(tmp_path, index, "app", *argv))
     assert code == 1
     assert err.startswith("error: app.pyz does not run with Python 3.")
     assert err.endswith("hint: it needs Python 3.9 and later on Linux s390x (glibc 2.17)")

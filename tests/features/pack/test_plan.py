@@ -169,8 +169,8 @@ def compiled(index: FixtureIndex) -> FixtureIndex:
 def test_compiled_code_runs_on_the_named_platforms_only(
     compiled: FixtureIndex, tmp_path: Path
 ) -> None:
-    words = ["--python-platform=aarch64-unknown-linux-gnu", "--python-platform=windows"]
-    archive = pack(tmp_path, compiled, "app", "--only-binary=lib", *words)
+    argv = ["--python-platform=aarch64-unknown-linux-gnu", "--python-platform=windows"]
+    archive = pack(tmp_path, compiled, "app", "--only-binary=lib", *argv)
     assert installs(archive, "3.12.1", ARM) == ["lib-1-cp312-cp312-manylinux2014_aarch64"]
     assert installs(archive, "3.12.1", WINDOWS) == ["lib-1-cp312-cp312-win_amd64"]
     for platform in (LINUX, MAC, "musllinux_1_2_aarch64", "manylinux_2_12_aarch64", "win32"):
@@ -192,7 +192,7 @@ def test_the_stable_abi_runs_on_future_pythons(compiled: FixtureIndex, tmp_path:
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("argv", "message"),
     [
         (["--python-version=3.12", "--python-version=3.10"], "Python 3.10 on linux: lib 1 has"),
         (["--python-platform=x86_64-linux-musl", "--only-binary=lib"], "musl: no solution found"),
@@ -200,9 +200,9 @@ def test_the_stable_abi_runs_on_future_pythons(compiled: FixtureIndex, tmp_path:
     ],
 )
 def test_a_named_target_that_cannot_work_is_refused(
-    compiled: FixtureIndex, tmp_path: Path, capsys: Capture, words: list[str], message: str
+    compiled: FixtureIndex, tmp_path: Path, capsys: Capture, argv: list[str], message: str
 ) -> None:
-    archive = pack(tmp_path, compiled, "app", *words, "--python-platform=linux", code=1)
+    archive = pack(tmp_path, compiled, "app", *argv, "--python-platform=linux", code=1)
     assert message in capsys.readouterr().err
     assert not archive.exists()
 
@@ -242,7 +242,7 @@ def test_the_default_script(
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("argv", "message"),
     [
         (["lib"], "lib has no script"),
         (["tool"], "the scripts are: lost, one"),
@@ -254,18 +254,18 @@ def test_the_default_script(
     ],
 )
 def test_a_program_that_does_not_exist_is_refused(
-    index: FixtureIndex, tmp_path: Path, capsys: Capture, words: list[str], message: str
+    index: FixtureIndex, tmp_path: Path, capsys: Capture, argv: list[str], message: str
 ) -> None:
     scripts = b"[console_scripts]\none = tool.cli:main\nlost = gone:main\n"
     files = {"tool/cli.py": b"def main(): pass", "tool-1.dist-info/entry_points.txt": scripts}
     index.add("tool", wheel("tool", "1", files=files))
     index.add("lib", wheel("lib", "1"))
-    pack(tmp_path, index, *words, code=1)
+    pack(tmp_path, index, *argv, code=1)
     assert message in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
-    "words",
+    "arguments",
     [
         "--python-version=3.8",
         "--python-version=3.99+",
@@ -276,8 +276,8 @@ def test_a_program_that_does_not_exist_is_refused(
         "--required-environment os_name=='nt'",
     ],
 )
-def test_options_that_cannot_be_obeyed(index: FixtureIndex, tmp_path: Path, words: str) -> None:
-    pack(tmp_path, index, "app", *words.split(), code=2)
+def test_options_that_cannot_be_obeyed(index: FixtureIndex, tmp_path: Path, arguments: str) -> None:
+    pack(tmp_path, index, "app", *arguments.split(), code=2)
 
 
 def test_a_hostile_wheel_is_refused(index: FixtureIndex, tmp_path: Path, capsys: Capture) -> None:

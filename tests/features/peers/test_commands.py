@@ -22,16 +22,16 @@ from dpip.__main__ import main
 pytestmark = pytest.mark.process
 
 
-def peers(running: AnyNode | Path, *words: str) -> Any:
+def peers(running: AnyNode | Path, *argv: str) -> Any:
     home = running if isinstance(running, Path) else running.home
-    done = dpip("peers", *words, "--json", DPIP_HOME=str(home))
+    done = dpip("peers", *argv, "--json", DPIP_HOME=str(home))
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 
 
-def refused(running: AnyNode | Path, *words: str) -> dict[str, Any]:
+def refused(running: AnyNode | Path, *argv: str) -> dict[str, Any]:
     home = running if isinstance(running, Path) else running.home
-    done = dpip("peers", *words, "--json", DPIP_HOME=str(home))
+    done = dpip("peers", *argv, "--json", DPIP_HOME=str(home))
     assert done.returncode != 0, done.stdout
     found: dict[str, Any] = json.loads(done.stderr)
     return found
@@ -41,11 +41,11 @@ def test_a_home_without_a_network_says_so(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
-    for words in (["status"], ["list"], ["events"], []):
-        assert main(["peers", *words]) == 6
+    for argv in (["status"], ["list"], ["events"], []):
+        assert main(["peers", *argv]) == 6
         assert "hint: start one" in capsys.readouterr().err.replace("start a node", "start one")
-    for words in (["add", "http://127.0.0.1:9"], ["remove", "x"]):
-        assert main(["peers", *words]) == 6
+    for argv in (["add", "http://127.0.0.1:9"], ["remove", "x"]):
+        assert main(["peers", *argv]) == 6
         assert "no node runs" in capsys.readouterr().err
 
 
@@ -144,8 +144,8 @@ def _a_dropped_node_stays_dropped(a: AnyNode, b: AnyNode, index: FixtureIndex) -
     until(lambda: len(filenames(b.url, "demo")) == 2)
 
 
-def json_lines(running: AnyNode, *words: str) -> list[dict[str, Any]]:
-    done = dpip("peers", *words, "--json", DPIP_HOME=str(running.home))
+def json_lines(running: AnyNode, *argv: str) -> list[dict[str, Any]]:
+    done = dpip("peers", *argv, "--json", DPIP_HOME=str(running.home))
     return [json.loads(line) for line in done.stdout.splitlines()]
 
 

@@ -52,8 +52,8 @@ def office(tmp_path: Path, index: FixtureIndex) -> Iterator[AnyNode]:
         yield running
 
 
-def command(office: AnyNode, *words: str) -> str:
-    done = dpip(*words, DPIP_HOME=str(office.home))
+def command(office: AnyNode, *argv: str) -> str:
+    done = dpip(*argv, DPIP_HOME=str(office.home))
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 

@@ -96,8 +96,8 @@ class Halves:
             "DPIP_TRUSTED_NODES": ",".join(self.trusted),
             "DPIP_PAGE_MAX_AGE": "0",
         }
-        words = (*contacts, *flags, "--name", name)
-        return Member(relay, words, environ, self._started(relay, words, environ))
+        argv = (*contacts, *flags, "--name", name)
+        return Member(relay, argv, environ, self._started(relay, argv, environ))
 
     def again(self, member: Member) -> None:
         """Kill and restart a node."""

@@ -68,8 +68,8 @@ def index() -> Iterator[FixtureIndex]:
         yield index
 
 
-def prefetch(home: Path, *words: str | Path, code: int = 0, **environ: str) -> dict[str, Any]:
-    done = dpip("prefetch", "--json", *map(str, words), DPIP_HOME=str(home), **environ)
+def prefetch(home: Path, *argv: str | Path, code: int = 0, **environ: str) -> dict[str, Any]:
+    done = dpip("prefetch", "--json", *map(str, argv), DPIP_HOME=str(home), **environ)
     assert done.returncode == code, done.stdout + done.stderr
     found: dict[str, Any] = json.loads(done.stdout)
     return found
@@ -150,8 +150,8 @@ def test_pip_builds_without_the_index(index: FixtureIndex, tmp_path: Path) -> No
     venv.create(project / ".venv", symlinks=os.name != "nt")
     with node(tmp_path / "home", "--offline", port=port) as running:
         pip = (sys.executable, "-m", "pip", "--python", project / ".venv/bin/python", "install")
-        words = (*pip, "--no-cache-dir", "-r", "requirements.txt", "--index-url", running.simple)
-        installers.run(words, running.simple, project)
+        argv = (*pip, "--no-cache-dir", "-r", "requirements.txt", "--index-url", running.simple)
+        installers.run(argv, running.simple, project)
     assert installers.imported(project, "source") == "1.0"
     assert installers.imported(project, "demo") == "1.1"
 
@@ -201,8 +201,8 @@ def test_uv_gets_an_answer_from_each_index_that_it_asks(
         index.stop()
         assert index.count("/simple/own") == 0
         prefetch(home, "--check")
-        words = ("pip", "install", "--no-cache", "--python", sys.executable, "--target", "out")
-        done = dpip("run", "--", uv, *words, "-r", "requirements.txt", DPIP_HOME=str(home))
+        argv = ("pip", "install", "--no-cache", "--python", sys.executable, "--target", "out")
+        done = dpip("run", "--", uv, *argv, "-r", "requirements.txt", DPIP_HOME=str(home))
         assert done.returncode == 0, done.stderr
     assert {path.stem for path in Path("out").glob("*.dist-info")} == {"own-1.0", "needed-2.0"}
     # Its files are stored, but nobody has asked this index about it.

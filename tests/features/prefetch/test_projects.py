@@ -426,10 +426,10 @@ def test_only_pip_uses_the_mirror_of_pip(tmp_path: Path, monkeypatch: pytest.Mon
 
 def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:
     path = write(tmp_path / "requirements/dev.txt", "-e .")
-    words = ("pip", "install", "-r", str(Path("requirements/dev.txt")))
-    assert install_commands(path, []) == [words]
+    argv = ("pip", "install", "-r", str(Path("requirements/dev.txt")))
+    assert install_commands(path, []) == [argv]
     write(tmp_path / "pyproject.toml", "[tool.uv.sources]\ninhouse = { workspace = true }")
-    assert install_commands(path, []) == [("uv", *words)]
+    assert install_commands(path, []) == [("uv", *argv)]
 
 
 def test_a_project_does_not_get_the_password_of_the_users_index(

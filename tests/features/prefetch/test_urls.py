@@ -74,12 +74,12 @@ def index(monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
         yield index
 
 
-def install(tool: str, home: Path, target: Path, *words: str, cache: Path | None = None) -> str:
+def install(tool: str, home: Path, target: Path, *argv: str, cache: Path | None = None) -> str:
     """Install through the node of a home; return what was printed."""
     pip = (sys.executable, "-m", "pip", "install")
     uv = (str(programs.require("uv")), "pip", "install", "--python", sys.executable)
     caching = ("--cache-dir", str(cache)) if cache else ("--no-cache-dir",)
-    command = (*(pip if tool == "pip" else uv), *caching, "--target", str(target), *words)
+    command = (*(pip if tool == "pip" else uv), *caching, "--target", str(target), *argv)
     done = dpip("run", "--", *command, DPIP_HOME=str(home))
     assert done.returncode == 0, done.stderr
     return done.stderr
@@ -147,10 +147,10 @@ def test_a_page_of_links_that_redirects_is_kept(index: FixtureIndex, tmp_path: P
     home = tmp_path / "home"
     with node(home, "--index-url", index.url):
         with Forge() as forge:
-            words = ("--no-index", "-f", forge.links.removesuffix("/"), "linked")
-            assert "dpip:" not in install("pip", home, tmp_path / "online", *words)
+            argv = ("--no-index", "-f", forge.links.removesuffix("/"), "linked")
+            assert "dpip:" not in install("pip", home, tmp_path / "online", *argv)
             forge.switches.hangs_up = True
-        assert "not reached" in install("pip", home, tmp_path / "outage", *words)
+        assert "not reached" in install("pip", home, tmp_path / "outage", *argv)
     assert installed(tmp_path / "outage") == {"linked-1.0"}
 
 
@@ -167,10 +167,10 @@ def test_a_page_of_links_hides_a_blocked_release(index: FixtureIndex, tmp_path: 
 def test_resolve_reads_a_stored_url_offline(index: FixtureIndex, tmp_path: Path) -> None:
     home = tmp_path / "home"
     with Forge() as forge, node(home, "--index-url", index.url):
-        words = ("resolve", "--no-cache", f"model @ {forge.model}")
-        online = dpip(*words, DPIP_HOME=str(home))
+        argv = ("resolve", "--no-cache", f"model @ {forge.model}")
+        online = dpip(*argv, DPIP_HOME=str(home))
         forge.switches.hangs_up = True
-        offline = dpip(*words, "--offline", DPIP_HOME=str(home))
+        offline = dpip(*argv, "--offline", DPIP_HOME=str(home))
     assert (offline.returncode, offline.stdout) == (0, online.stdout), offline.stderr
 
 

@@ -20,8 +20,8 @@ def test_a_token_can_expire(
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
     command = ["private", "token", "add", "ci", "--json"]
-    for words, length in ((["--expires", "30d"], timedelta(days=30)), ([], None)):
-        assert main([*command, *words]) == 0
+    for argv, length in ((["--expires", "30d"], timedelta(days=30)), ([], None)):
+        assert main([*command, *argv]) == 0
         made = json.loads(capsys.readouterr().out)
         created, expires = (made[name] for name in ("created", "expires"))
         if length is None:
@@ -38,8 +38,8 @@ def test_a_token_is_removed_by_name_or_id(
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
 
-    def token(*words: str) -> int:
-        return main(["private", "token", *words])
+    def token(*argv: str) -> int:
+        return main(["private", "token", *argv])
 
     for name in ("ci", "ci", "alice"):
         assert token("add", name, "--json") == 0
@@ -65,8 +65,8 @@ def test_the_log_names_who_uploaded_yanked_and_deleted(
             PrivatePackages(databases.state).add_file(
                 Upload(made, tmp_path, 1, name, "ci"), "2020-01-01T00:00:00Z"
             )
-    for words in (["yank", "--reason", "leaks"], ["unyank"], ["delete"]):
-        assert main(["private", *words, "tool-1.tar.gz"]) == 0
+    for argv in (["yank", "--reason", "leaks"], ["unyank"], ["delete"]):
+        assert main(["private", *argv, "tool-1.tar.gz"]) == 0
     assert main(["private", "log", "Tool"]) == 0
     assert [line.split("  ", 1)[1] for line in capsys.readouterr().out.splitlines()] == [
         "upload  tool-1.tar.gz  by ci",

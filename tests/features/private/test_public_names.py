@@ -202,8 +202,8 @@ async def test_a_member_changes_none_of_the_teams_names(office: Office) -> None:
 def test_a_migration_can_be_undone(tmp_path: Path) -> None:
     home = tmp_path / "home"
 
-    def run(words: str, code: int = 0) -> str:
-        done = nodes.dpip(*words.split(), DPIP_HOME=str(home))
+    def run(arguments: str, code: int = 0) -> str:
+        done = nodes.dpip(*arguments.split(), DPIP_HOME=str(home))
         assert done.returncode == code, done.stderr
         return done.stdout + done.stderr
 
@@ -224,8 +224,8 @@ def test_a_migration_can_be_undone(tmp_path: Path) -> None:
         assert "give-back" in run("rules route set acme-tool upstream", 2)
         assert "stay private" in run("rules route set acme-* upstream")
         assert "no route" in run("rules route remove never-existed", 2)
-        for words in ("rules route set acme-* upstream", "private extend demo"):
-            assert "Nothing has changed" in run(words)
+        for arguments in ("rules route set acme-* upstream", "private extend demo"):
+            assert "Nothing has changed" in run(arguments)
         assert "Nothing has changed" in run(f"private unyank {TOOL.filename}")
 
         assert "--delete" in run("private give-back acme-tool", 2)
@@ -294,6 +294,6 @@ def test_pip_installs_an_extended_project_whose_index_has_no_metadata_files(tmp_
         index.switches.metadata = False
         index.add("demo", GOOD)
         command(home, "private", "extend", "demo")
-        words = "install", "--target", str(tmp_path / "target"), "demo==1.0"
-        done = nodes.dpip(*words, DPIP_HOME=str(home), PIP_INDEX_URL=index.url)
+        argv = "install", "--target", str(tmp_path / "target"), "demo==1.0"
+        done = nodes.dpip(*argv, DPIP_HOME=str(home), PIP_INDEX_URL=index.url)
         assert done.returncode == 0, done.stderr

@@ -36,17 +36,17 @@ FORGED = wheel("demo", "1.0", files={"demo/extra.py": b""})
 DOMAIN = "packages.example.org"
 
 
-def run(home: Path, *words: str, code: int = 0) -> str:
+def run(home: Path, *argv: str, code: int = 0) -> str:
     with (
         mock.patch.dict(os.environ, DPIP_HOME=str(home)),
         contextlib.redirect_stdout(io.StringIO()) as output,
     ):
-        assert main(list(words)) == code
+        assert main(list(argv)) == code
     return output.getvalue()
 
 
-def ask(home: Path, *words: str, code: int = 0) -> Any:
-    return json.loads(run(home, *words, "--json", code=code))
+def ask(home: Path, *argv: str, code: int = 0) -> Any:
+    return json.loads(run(home, *argv, "--json", code=code))
 
 
 def sync(home: Path) -> Any:
@@ -65,8 +65,8 @@ def offered(url: str) -> list[Archive]:
     return [file for file in (OLD, LISTED, FORGED, NEW) if file.sha256 in page]
 
 
-def follow(home: Path, *words: str) -> None:
-    run(home, "index", "use", *words)
+def follow(home: Path, *argv: str) -> None:
+    run(home, "index", "use", *argv)
     assert ask(home, "index", "refresh", "--wait")[0]["root"]
 
 
@@ -332,7 +332,7 @@ def test_a_command_that_fails_on_a_conflict_is_told_why(
     with node(tmp_path / "mirror") as publisher:
         follow(home, f"{head['name']}@{publisher.url}")
         with node(home):
-            for words in (["download", "-i", upstream.url, "-d", str(tmp_path)], ["resolve"]):
-                done = dpip(*words, "demo==1.0", DPIP_HOME=str(home))
+            for argv in (["download", "-i", upstream.url, "-d", str(tmp_path)], ["resolve"]):
+                done = dpip(*argv, "demo==1.0", DPIP_HOME=str(home))
                 assert done.returncode == 1
-                assert f"{LISTED.filename} is refused: hash mismatch" in done.stderr, words
+                assert f"{LISTED.filename} is refused: hash mismatch" in done.stderr, argv

@@ -36,8 +36,8 @@ async def imported(
     """Import a snapshot into the home `laptop`."""
     file, home = office.folder / "a.car", office.folder / "laptop"
     root = export(file, public, private).root
-    words = ["snapshot", "use", str(file), "--include-private", "--home", str(home)]
-    assert await asyncio.to_thread(main, words) == code
+    argv = ["snapshot", "use", str(file), "--include-private", "--home", str(home)]
+    assert await asyncio.to_thread(main, argv) == code
     return root
 
 

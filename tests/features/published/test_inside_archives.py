@@ -26,12 +26,12 @@ KINDS = {"lamp-1.0-py3-none-any.whl": zip_bytes, "lamp-1.0.tar.gz": _tar_bytes}
 
 @pytest.fixture
 def run(capfdbinary: pytest.CaptureFixture[bytes]) -> Run:
-    def run_words(*words: object, code: int = 0) -> bytes:
-        assert main(["ipfs", *map(str, words)]) == code
+    def run_argv(*argv: object, code: int = 0) -> bytes:
+        assert main(["ipfs", *map(str, argv)]) == code
         out, error = capfdbinary.readouterr()
         return error if code else out
 
-    return run_words
+    return run_argv
 
 
 def add(run: Run, path: Path, content: bytes, *options: str) -> str:

@@ -21,13 +21,13 @@ pytestmark = pytest.mark.process
 def run(capfdbinary: pytest.CaptureFixture[bytes]) -> Run:
     """Return a function that runs `dpip ipfs` and returns its output, stripped."""
 
-    def run_words(*words: object, code: int = 0) -> str:
+    def run_argv(*argv: object, code: int = 0) -> str:
         capfdbinary.readouterr()
-        assert main(["ipfs", *map(str, words)]) == code
+        assert main(["ipfs", *map(str, argv)]) == code
         out, error = capfdbinary.readouterr()
         return (error if code else out).decode().rstrip("\n")
 
-    return run_words
+    return run_argv
 
 
 @pytest.fixture
@@ -50,9 +50,9 @@ def test_cids_are_kubos(run: Run, big: Path, tmp_path: Path) -> None:
     kubo = scratch.create(programs.require("kubo"), tmp_path / "repo")
     kubo.run("config", "profile", "apply", "unixfs-v1-2025")
     small = "--chunker=size-1000"
-    for words in ([], [small], ["--chunker=rabin"], [small, "--trickle"]):
-        theirs = kubo.run("add", "-n", "-Q", *words, str(big)).decode().strip()
-        assert run("add", "-q", *words, big) == theirs
+    for argv in ([], [small], ["--chunker=rabin"], [small, "--trickle"]):
+        theirs = kubo.run("add", "-n", "-Q", *argv, str(big)).decode().strip()
+        assert run("add", "-q", *argv, big) == theirs
 
 
 def test_cars_carry_content_to_another_home(
@@ -81,7 +81,7 @@ def test_keys(run: Run, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "words", [("cat", "nope"), ("ls", "bafkqaaa"), ("add", "/nowhere/at/all"), ("cat", "/ipns/x")]
+    "argv", [("cat", "nope"), ("ls", "bafkqaaa"), ("add", "/nowhere/at/all"), ("cat", "/ipns/x")]
 )
-def test_errors_are_messages(run: Run, words: tuple[str, ...]) -> None:
-    assert run(*words, code=1).startswith("error: ")
+def test_errors_are_messages(run: Run, argv: tuple[str, ...]) -> None:
+    assert run(*argv, code=1).startswith("error: ")

@@ -131,11 +131,11 @@ def test_lock_file_works_for_a_colleague_who_follows_the_index(tmp_path: Path) -
 
     with node(tmp_path / "a", "--offline") as publisher, FixtureIndex() as upstream:
 
-        def through(home: str, *words: str) -> subprocess.CompletedProcess[str]:
+        def through(home: str, *argv: str) -> subprocess.CompletedProcess[str]:
             environ = {"DPIP_HOME": str(tmp_path / home), "DPIP_INDEX_URL": upstream.url}
             with node(tmp_path / home, DPIP_INDEX_URL=upstream.url):
                 return dpip(
-                    *words, UV_DEFAULT_INDEX=upstream.url, UV_PYTHON=sys.executable, **environ
+                    *argv, UV_DEFAULT_INDEX=upstream.url, UV_PYTHON=sys.executable, **environ
                 )
 
         run(tmp_path / "b", "index", "use", f"{name}@{publisher.url}")

@@ -78,8 +78,8 @@ def export(
 
 @pytest.fixture
 def use(capsys: pytest.CaptureFixture[str]) -> Use:
-    def run(path: Path, *words: str, code: int = 0) -> str:
-        assert main(["snapshot", "use", str(path), *words]) == code
+    def run(path: Path, *argv: str, code: int = 0) -> str:
+        assert main(["snapshot", "use", str(path), *argv]) == code
         printed = capsys.readouterr()
         return printed.err if code else printed.out
 
@@ -146,15 +146,15 @@ def test_an_imported_snapshot_is_followed_and_kept(use: Use, tmp_path: Path) -> 
 def test_a_snapshot_behind_a_closed_one_gets_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def said(name: str, *words: str) -> str:
-        assert main(["snapshot", "use", "-q", str(tmp_path / name), *words]) == 0
+    def said(name: str, *argv: str) -> str:
+        assert main(["snapshot", "use", "-q", str(tmp_path / name), *argv]) == 0
         return capsys.readouterr().err
 
     first = export(tmp_path / "a.car", [LAMP]).root
     export(tmp_path / "b.car", [NEW_LAMP])
     assert said("a.car", "--only") == ""
-    for words in ((), ("--only",)):
-        assert f"{first} comes first and is used with --only" in said("b.car", *words)
+    for argv in ((), ("--only",)):
+        assert f"{first} comes first and is used with --only" in said("b.car", *argv)
     assert said("b.car", "--only", "--first") == ""
 
 
@@ -177,8 +177,8 @@ def test_a_file_is_shown_without_being_imported(
 def test_both_homes_list_show_and_remove_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def snapshot(*words: object) -> Any:
-        assert main(["snapshot", *map(str, words), "--json"]) == 0
+    def snapshot(*argv: object) -> Any:
+        assert main(["snapshot", *map(str, argv), "--json"]) == 0
         return json.loads(capsys.readouterr().out)
 
     root = str(export(path := tmp_path / "a.car", [OIL]).root)
@@ -236,8 +236,8 @@ def test_a_later_snapshot_does_not_overwrite_the_earlier_one(
     export(path := tmp_path / "a.car", [OIL])
     (link := tmp_path / "link.car").hardlink_to(path)
     for output in (path, link, tmp_path / "maker/../a.car"):
-        words = [tmp_path, "-o", output, "--since", path, "--home", tmp_path / "maker"]
-        assert main(["snapshot", "create", *map(str, words)]) == 2
+        argv = [tmp_path, "-o", output, "--since", path, "--home", tmp_path / "maker"]
+        assert main(["snapshot", "create", *map(str, argv)]) == 2
         assert f"-o would overwrite {path}" in capsys.readouterr().err
 
 

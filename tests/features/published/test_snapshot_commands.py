@@ -55,8 +55,8 @@ def index() -> Iterator[FixtureIndex]:
         yield index
 
 
-def create(home: Path, *words: str | Path, **environ: str) -> dict[str, Any]:
-    done = dpip("snapshot", "create", "--json", *map(str, words), DPIP_HOME=str(home), **environ)
+def create(home: Path, *argv: str | Path, **environ: str) -> dict[str, Any]:
+    done = dpip("snapshot", "create", "--json", *map(str, argv), DPIP_HOME=str(home), **environ)
     assert done.returncode == 0, done.stdout + done.stderr
     found: dict[str, Any] = json.loads(done.stdout)
     return found
@@ -65,8 +65,8 @@ def create(home: Path, *words: str | Path, **environ: str) -> dict[str, Any]:
 def locked_project(folder: Path, text: str, variables: dict[str, str]) -> Path:
     folder.mkdir()
     (folder / "pyproject.toml").write_text(text)
-    words = [str(programs.require("uv")), "lock", "-q", "--no-cache", "--python", sys.executable]
-    subprocess.run(words, cwd=folder, env=os.environ | variables, check=True)
+    argv = [str(programs.require("uv")), "lock", "-q", "--no-cache", "--python", sys.executable]
+    subprocess.run(argv, cwd=folder, env=os.environ | variables, check=True)
     return folder
 
 
@@ -85,14 +85,14 @@ def sync_without_a_network(
         dpip run -- "$1" sync --locked --no-cache
         {after}
     """
-    words = ["bash", "-ec", steps, "bash", str(programs.require("uv")), *uses]
+    argv = ["bash", "-ec", steps, "bash", str(programs.require("uv")), *uses]
     environ = {
         "PATH": f"{os.defpath}:/usr/sbin:/sbin",
         "HOME": str(project.parent / "inside"),
         "UV_PYTHON": sys.executable,
     }
     done = subprocess.run(
-        [*UNSHARE, "bash", "-ec", INSIDE, "bash", *words],
+        [*UNSHARE, "bash", "-ec", INSIDE, "bash", *argv],
         cwd=project, env=environ, capture_output=True, text=True, check=False, timeout=200,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
@@ -108,8 +108,8 @@ def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_
         add_releases(index)
         project = locked_project(tmp_path / "project", PROJECT, index.variables)
         with node(tmp_path / "home", port=0, **index.variables):
-            words = (project, "-o", file)
-            made = create(tmp_path / "home", *words, **index.variables)
+            argv = (project, "-o", file)
+            made = create(tmp_path / "home", *argv, **index.variables)
     assert made["files"] == [
         "demo-1.1-py3-none-any.whl",
         "needed-2.0-py3-none-any.whl",
@@ -160,12 +160,12 @@ def test_a_lock_with_other_indexes_and_a_cutoff(index: FixtureIndex, tmp_path: P
         """
         )
         project = locked_project(tmp_path / "project", text, {})
-        words = ("snapshot", "create", str(project / "uv.lock"))
+        argv = ("snapshot", "create", str(project / "uv.lock"))
         for more in ((), ("-o", str(file)), ("--include-private",)):
-            refused = dpip(*words, *more, DPIP_HOME=str(home))
+            refused = dpip(*argv, *more, DPIP_HOME=str(home))
             assert (refused.returncode, refused.stdout, file.exists()) == (2, "", False)
             assert "-o FILE.car" in refused.stderr
-        made = create(home, *words[2:], "-o", file, "--include-private")
+        made = create(home, *argv[2:], "-o", file, "--include-private")
     assert "secret-1.0-py3-none-any.whl" in made["files"]
     sync_without_a_network(project, str(file), "--include-private")
     for name in ("secret", "source"):
@@ -194,14 +194,14 @@ def test_a_project_with_other_indexes_urls_and_links(index: FixtureIndex, tmp_pa
         project = locked_project(tmp_path / "project", text, {})
         wanted = f"-i {cuda.url}\ntensors\nmodel @ {forge.model}\nsource @ {forge.tag}\n"
         (project / "cuda.txt").write_text(f"--extra-index-url {index.url}\n{wanted}")
-        words = (project / "uv.lock", project / "cuda.txt", "-o", file)
+        argv = (project / "uv.lock", project / "cuda.txt", "-o", file)
         with node(home, "--index-url", index.url, DPIP_PUBLIC_HOSTS=f"{forge.origin},{cpu.origin}"):
             [answer] = prefetch(home, project, code=1)["projects"]
             assert (answer["missing"], answer["unknown"]) == ([], [UNKNOWN_BACKEND])
-            assert create(home, words[0])["private_root"] is None
-            refused = dpip("snapshot", "create", *map(str, words), DPIP_HOME=str(home))
+            assert create(home, argv[0])["private_root"] is None
+            refused = dpip("snapshot", "create", *map(str, argv), DPIP_HOME=str(home))
             assert "from another index: tensors\n" in refused.stderr
-            made = create(home, *words, "--include-private")
+            made = create(home, *argv, "--include-private")
     assert {name.partition("-py3")[0] for name in made["files"] if name.endswith(".whl")} == {
         *("tensors-2.0+cpu", "tensors-2.0+cu12", "model-1.0", "linked-1.0"),
         *("needed-2.0", "source_backend-1.0"),
@@ -243,8 +243,8 @@ def test_a_file_of_an_unlisted_host_is_private(index: FixtureIndex, tmp_path: Pa
         refused = dpip("snapshot", "create", str(wanted), DPIP_HOME=str(home))
         assert "git.example/theme is a git repository" in refused.stderr
         wanted.write_text(f"-i {index.url}\nmodel @ {forge.model}\nsource @ {forge.tag}\n")
-        words = ("snapshot", "create", str(wanted), "-o", str(file), "--include-private")
-        made = dpip(*words, DPIP_HOME=str(home))
+        argv = ("snapshot", "create", str(wanted), "-o", str(file), "--include-private")
+        made = dpip(*argv, DPIP_HOME=str(home))
         assert made.returncode == 0, made.stderr
     used = dpip("snapshot", "use", str(file), "--include-private", DPIP_HOME=str(other))
     assert used.returncode == 0, used.stderr
@@ -293,10 +293,10 @@ def test_a_blocked_file_is_named_as_the_reason(
 
 def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_path: Path) -> None:
     (wanted := tmp_path / "requirements.txt").write_text("demo\n")
-    words, home = ("snapshot", "create", str(wanted)), tmp_path / "home"
+    argv, home = ("snapshot", "create", str(wanted)), tmp_path / "home"
     with node(home, "--index-url", index.url):
-        certain = dpip(*words, DPIP_HOME=str(home))
-        doubted = dpip(*words, DPIP_HOME=str(home), PIP_CONSTRAINT="limits.txt")
+        certain = dpip(*argv, DPIP_HOME=str(home))
+        doubted = dpip(*argv, DPIP_HOME=str(home), PIP_CONSTRAINT="limits.txt")
     assert (doubted.returncode, doubted.stdout) == (0, certain.stdout)
     assert (
         "requirements.txt: the variable PIP_CONSTRAINT is not taken into account" in doubted.stderr

@@ -32,11 +32,11 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
     return index
 
 
-def run(*words: str) -> int:
-    return main(["resolve", *words])
+def run(*argv: str) -> int:
+    return main(["resolve", *argv])
 
 
-def asks(index: FixtureIndex, *words: str) -> bool:
+def asks(index: FixtureIndex, *arguments: str) -> bool:
     """Return whether a run did not use the cache."""
     called: list[str] = []
 
@@ -46,7 +46,7 @@ def asks(index: FixtureIndex, *words: str) -> bool:
 
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr("dpip.cli.main._run", noted)
-        assert run(*words) == 0
+        assert run(*arguments) == 0
     return bool(called)
 
 
@@ -55,17 +55,17 @@ def test_a_repeated_command_line_uses_the_cache(
 ) -> None:
     out = tmp_path / "out.txt"
     with index:
-        words = ["app", "--index-url", index.url, "-o", str(out)]
-        assert asks(index, *words)
+        argv = ["app", "--index-url", index.url, "-o", str(out)]
+        assert asks(index, *argv)
         first = out.read_bytes()
         out.unlink()
         index.requests.clear()
-        assert not asks(index, *words)
+        assert not asks(index, *argv)
         assert out.read_bytes() == first
         assert index.requests == []
-        assert asks(index, *words[:3])
+        assert asks(index, *argv[:3])
         assert capsys.readouterr().out.encode() == first
-        assert not asks(index, *words[:3])
+        assert not asks(index, *argv[:3])
         assert capsys.readouterr().out.encode() == first
 
 
@@ -74,11 +74,11 @@ def test_a_changed_file_is_read_again(index: FixtureIndex, tmp_path: Path) -> No
     (tmp_path / "more.txt").write_text("app\n")
     out = tmp_path / "out.txt"
     with index:
-        words = ["-r", str(tmp_path / "in.txt"), "--index-url", index.url, "-o", str(out)]
-        assert asks(index, *words)
-        assert not asks(index, *words)
+        argv = ["-r", str(tmp_path / "in.txt"), "--index-url", index.url, "-o", str(out)]
+        assert asks(index, *argv)
+        assert not asks(index, *argv)
         (tmp_path / "more.txt").write_text("lib\n")
-        assert asks(index, *words)
+        assert asks(index, *argv)
         assert "app" not in out.read_text()
 
 
@@ -86,11 +86,11 @@ def test_an_expired_result_is_revalidated(
     index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with index:
-        words = ["app", "--index-url", index.url]
-        assert asks(index, *words)
+        argv = ["app", "--index-url", index.url]
+        assert asks(index, *argv)
         now = time.time()
         monkeypatch.setattr(time, "time", lambda: now + 601)
-        assert asks(index, *words)
+        assert asks(index, *argv)
 
 
 def test_variables_and_configuration_are_part_of_the_key(
@@ -112,26 +112,26 @@ def test_variables_and_configuration_are_part_of_the_key(
 def test_a_damaged_cache_file_is_ignored(index: FixtureIndex, tmp_path: Path) -> None:
     out = tmp_path / "out.txt"
     with index:
-        words = ["app", "--index-url", index.url, "-o", str(out)]
-        assert asks(index, *words)
+        argv = ["app", "--index-url", index.url, "-o", str(out)]
+        assert asks(index, *argv)
         (kept,) = (tmp_path / "cache" / warm.FOLDER).iterdir()
         whole, right = kept.read_bytes(), out.read_bytes()
         for damaged in (b"", whole[:-10], whole[:-10] + bytes(10), b"0" * 8 + whole[8:]):
             kept.write_bytes(damaged)
             out.unlink()
-            assert asks(index, *words)
+            assert asks(index, *argv)
             assert out.read_bytes() == right
 
 
 def test_an_upgrade_clears_the_cache(index: FixtureIndex, tmp_path: Path) -> None:
     out = tmp_path / "out.txt"
     with index:
-        words = ["app", "--index-url", index.url, "-o", str(out)]
-        assert asks(index, *words)
+        argv = ["app", "--index-url", index.url, "-o", str(out)]
+        assert asks(index, *argv)
         index.add("lib", wheel("lib", "2.0"))
-        assert asks(index, *words, "--upgrade")
+        assert asks(index, *argv, "--upgrade")
         assert "lib==2.0" in out.read_text()
-        assert asks(index, *words)
+        assert asks(index, *argv)
         assert "lib==2.0" in out.read_text()
 
 
@@ -144,12 +144,12 @@ def test_local_find_links_are_watched(
     (folder / old.filename).write_bytes(old.content)
     with index:
         for more in (["--index-url", index.url], ["--no-index"]):
-            words = ["lib", "--find-links", str(folder), *more]
-            assert asks(index, *words)
-            assert not asks(index, *words)
+            argv = ["lib", "--find-links", str(folder), *more]
+            assert asks(index, *argv)
+            assert not asks(index, *argv)
             (folder / new.filename).write_bytes(new.content)
             capsys.readouterr()
-            assert asks(index, *words)
+            assert asks(index, *argv)
             assert "lib==3.0" in capsys.readouterr().out
             (folder / new.filename).unlink()
 
@@ -191,9 +191,9 @@ def test_some_command_lines_are_never_cached(
     monkeypatch.chdir(tmp_path)
     (tmp_path / "wheels").mkdir()
     with index:
-        words = ["app", "--index-url", index.url, *more]
-        assert asks(index, *words)
-        assert asks(index, *words)
+        argv = ["app", "--index-url", index.url, *more]
+        assert asks(index, *argv)
+        assert asks(index, *argv)
 
 
 @pytest.mark.parametrize(
@@ -270,10 +270,10 @@ def test_a_long_result_is_written_completely_to_a_pipe(index: FixtureIndex) -> N
     requires = [f"part-{number}" for number in range(600)]
     index.add("whole", wheel("whole", "1.0", requires=requires))
     with index:
-        words = [sys.executable, "-m", "dpip", "resolve", "whole", "--index-url", index.url]
-        words.append("--generate-hashes")
+        argv = [sys.executable, "-m", "dpip", "resolve", "whole", "--index-url", index.url]
+        argv.append("--generate-hashes")
         cold, warm = (
-            subprocess.run(words, capture_output=True, text=True, check=True).stdout for _ in "12"
+            subprocess.run(argv, capture_output=True, text=True, check=True).stdout for _ in "12"
         )
     assert cold == warm
     assert cold.count("==1.0 ") == 601
@@ -281,7 +281,7 @@ def test_a_long_result_is_written_completely_to_a_pipe(index: FixtureIndex) -> N
 
 
 def test_a_cached_result_needs_few_imports(index: FixtureIndex, tmp_path: Path) -> None:
-    words = ["app", "--index-url", "", "-o", str(tmp_path / "out.txt")]
+    argv = ["app", "--index-url", "", "-o", str(tmp_path / "out.txt")]
     code = (
         "import sys; sys.argv[0] = 'dpip'\n"
         "from dpip.__main__ import main\n"
@@ -291,10 +291,10 @@ def test_a_cached_result_needs_few_imports(index: FixtureIndex, tmp_path: Path) 
         "sys.exit(code)"
     )
     with index:
-        words[2] = index.url
+        argv[2] = index.url
         for _ in range(2):
             done = subprocess.run(
-                [sys.executable, "-I", "-c", code, "resolve", *words],
+                [sys.executable, "-I", "-c", code, "resolve", *argv],
                 capture_output=True,
                 text=True,
                 check=True,

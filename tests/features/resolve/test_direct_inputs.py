@@ -61,15 +61,15 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
     return index
 
 
-def pins(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *words: str) -> list[str]:
-    code = main(["resolve", "--index-url", index.url, *words])
+def pins(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *argv: str) -> list[str]:
+    code = main(["resolve", "--index-url", index.url, *argv])
     told = capsys.readouterr()
     assert code == 0, told.err
     return [line.split()[0] for line in told.out.splitlines() if line[:1].isalpha()]
 
 
-def said(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *words: str) -> str:
-    assert main(["resolve", "--index-url", index.url, *words]) not in {0, 2}
+def said(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *argv: str) -> str:
+    assert main(["resolve", "--index-url", index.url, *argv]) not in {0, 2}
     return capsys.readouterr().err
 
 
@@ -101,7 +101,7 @@ def test_a_project_below_the_root_of_an_archive(
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ("./tree",),
         ("tree/",),
@@ -116,20 +116,20 @@ def test_a_project_below_the_root_of_an_archive(
     ],
 )
 def test_paths(
-    index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str], words: tuple[str, ...]
+    index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str], argv: tuple[str, ...]
 ) -> None:
     (tmp_path / "tree").mkdir()
     (tmp_path / "tree" / "pyproject.toml").write_text(PROJECT.format(name="Local", version="2"))
     (tmp_path / SDIST.filename).write_bytes(SDIST.content)
-    given = [word.format(uri=(tmp_path / "tree").as_uri()) for word in words]
+    given = [arg.format(uri=(tmp_path / "tree").as_uri()) for arg in argv]
     with index:
         assert "lib==1.0" in pins(index, capsys, *given)
         (tmp_path / "r.txt").write_text(" ".join(given) + "\n")
         assert "lib==1.0" in pins(index, capsys, "-r", "r.txt")
 
 
-def git(tree: Path, *words: str) -> str:
-    done = subprocess.run(["git", *words], cwd=tree, check=True, capture_output=True, text=True)
+def git(tree: Path, *argv: str) -> str:
+    done = subprocess.run(["git", *argv], cwd=tree, check=True, capture_output=True, text=True)
     return done.stdout.strip()
 
 
@@ -170,8 +170,8 @@ def test_revisions(
     full, short = git(repository, "rev-parse", "work/two"), git(repository, "rev-parse", "v1")[:10]
     wanted = revision.format(full=full, short=short)
     with index:
-        words = ["resolve", "--index-url", index.url, f"git+{repository.as_uri()}{wanted}"]
-        assert main(words) == 0
+        argv = ["resolve", "--index-url", index.url, f"git+{repository.as_uri()}{wanted}"]
+        assert main(argv) == 0
     assert f"@{git(repository, 'rev-parse', expected)}" in capsys.readouterr().out
 
 
@@ -179,8 +179,8 @@ def test_a_project_below_the_root_of_a_repository(
     index: FixtureIndex, repository: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with index:
-        words = [f"git+{repository.as_uri()}@v1#subdirectory=sub&egg=inner"]
-        assert pins(index, capsys, *words) == ["inner", "lib==1.0"]
+        argv = [f"git+{repository.as_uri()}@v1#subdirectory=sub&egg=inner"]
+        assert pins(index, capsys, *argv) == ["inner", "lib==1.0"]
         assert "no-such" in said(index, capsys, f"local @ git+{repository.as_uri()}@no-such")
         assert "nowhere" in said(index, capsys, f"local @ git+{repository.as_uri()}/nowhere")
 
@@ -194,8 +194,8 @@ def test_submodules_are_fetched(
     git(outer, "submodule", "--quiet", "add", repository.as_uri(), "part")
     git(outer, "commit", "-q", "-m", "one")
     with index:
-        words = [f"git+{outer.as_uri()}#subdirectory=part/sub"]
-        assert pins(index, capsys, *words) == ["inner", "lib==1.0"]
+        argv = [f"git+{outer.as_uri()}#subdirectory=part/sub"]
+        assert pins(index, capsys, *argv) == ["inner", "lib==1.0"]
 
 
 def test_the_url_of_an_excluded_dependency_is_not_read(
@@ -206,7 +206,7 @@ def test_the_url_of_an_excluded_dependency_is_not_read(
         text.replace('"lib"', f'"lib", "x @ {tmp_path.as_uri()}/x"')
     )
     with index:
-        words = ["resolve", ".", "--index-url", index.url]
-        assert main([*words, "--exclude", "x"]) == 0
+        argv = ["resolve", ".", "--index-url", index.url]
+        assert main([*argv, "--exclude", "x"]) == 0
         assert "lib==1.0" in capsys.readouterr().out
-        assert main(words) != 0
+        assert main(argv) != 0

@@ -81,15 +81,15 @@ def tree(tmp_path: Path) -> Path:
     for name, text in FILES.items():
         (tree / name).write_text(text)
     who = ["-c", "user.name=t", "-c", "user.email=t@example.invalid"]
-    for words in (["init", "-q"], ["add", "."], [*who, "commit", "-q", "-m", "one"]):
-        subprocess.run(["git", *words], cwd=tree, check=True)
+    for argv in (["init", "-q"], ["add", "."], [*who, "commit", "-q", "-m", "one"]):
+        subprocess.run(["git", *argv], cwd=tree, check=True)
     return tree
 
 
 KINDS = ("directory", "editable", "repository", "source archive", "wheel")
 
 
-def words(kind: str, tree: Path, index: FixtureIndex) -> list[str]:
+def argv(kind: str, tree: Path, index: FixtureIndex) -> list[str]:
     return {
         "directory": [str(tree)],
         "editable": ["-e", str(tree)],
@@ -107,7 +107,7 @@ def lock(index: FixtureIndex, out: Path, *asked: str) -> None:
 @pytest.mark.parametrize("kind", KINDS)
 def test_contents_of_the_lock(kind: str, index: FixtureIndex, tree: Path, tmp_path: Path) -> None:
     out = tmp_path / "pylock.toml"
-    lock(index, out, *words(kind, tree, index))
+    lock(index, out, *argv(kind, tree, index))
     found = {each["name"]: each for each in tomllib.loads(out.read_text())["packages"]}
     if kind == "wheel":
         assert found["app"]["archive"]["hashes"]["sha256"] == index.projects["app"][0].sha256
@@ -141,7 +141,7 @@ def test_installers_accept_the_lock(
         who = ["-c", "user.name=t", "-c", "user.email=t@example.invalid"]
         subprocess.run(["git", *who, "commit", "-q", "-a", "-m", "two"], cwd=tree, check=True)
     out = tmp_path / "pylock.toml"
-    lock(index, out, *words(kind, tree, index))
+    lock(index, out, *argv(kind, tree, index))
     venv.create(tmp_path / "venv", with_pip=False)
     python = str(tmp_path / "venv" / "bin" / "python")
     if installer == "pip":

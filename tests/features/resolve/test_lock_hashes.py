@@ -49,8 +49,8 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Folder]:
         yield index
 
 
-def lock(output: str, *words: str) -> int:
-    return main(["resolve", "lamp", "--generate-hashes", "-o", output, *words])
+def lock(output: str, *argv: str) -> int:
+    return main(["resolve", "lamp", "--generate-hashes", "-o", output, *argv])
 
 
 def hashes(output: str) -> set[str]:
@@ -62,9 +62,9 @@ def hashes_of(*files: Archive) -> set[str]:
 
 
 @pytest.mark.parametrize("output", OUTPUTS)
-@pytest.mark.parametrize("words", [(), ("--universal",), ("--download", "files")])
-def test_all_files_are_hashed(index: Folder, output: str, words: tuple[str, ...]) -> None:
-    assert lock(output, "-i", index.url, *words) == 0
+@pytest.mark.parametrize("argv", [(), ("--universal",), ("--download", "files")])
+def test_all_files_are_hashed(index: Folder, output: str, argv: tuple[str, ...]) -> None:
+    assert lock(output, "-i", index.url, *argv) == 0
     assert hashes(output) == hashes_of(*FILES)
     assert not [*Path("cache").rglob(FOREIGN.filename), *Path("cache").rglob("*.part")]
 
@@ -119,8 +119,8 @@ def test_pip_and_uv_install_the_locks_that_were_made_through_a_node(
     for number, tool in enumerate([uv, [sys.executable, "-m", "pip", "install"]]):
         for output in OUTPUTS[:2]:
             target = tmp_path / f"{number}-{output}"
-            words = ["--require-hashes", "-i", index.url, "--target", str(target), "-r", output]
-            subprocess.run([*tool, *words], check=True)
+            argv = ["--require-hashes", "-i", index.url, "--target", str(target), "-r", output]
+            subprocess.run([*tool, *argv], check=True)
             assert (target / "lamp").is_dir()
 
 
@@ -143,7 +143,7 @@ def test_a_changed_file_is_refused_until_it_is_upgraded(
         Path("wheels", file.filename).write_bytes(file.content)
 
     Path("wheels").mkdir()
-    words = {
+    argv = {
         "page": ["--no-index", "-f", f"{index.url}lamp/"],
         "folder": ["--no-index", "-f", "wheels"],
         "URL": ["-i", index.url, "-c", "url.txt"],
@@ -152,19 +152,19 @@ def test_a_changed_file_is_refused_until_it_is_upgraded(
     if place == "index":
         index.fragment = with_sha256
     release(WHEEL)
-    assert lock(output, *words) == lock(output, *words) == 0
+    assert lock(output, *argv) == lock(output, *argv) == 0
     assert "warning" not in capsys.readouterr().err
     before = Path(output).read_text()
     release(TAMPERED)
     for more in ([], ["--universal"], ["--download", "files"], ["-P", "other"]):
-        assert lock(output, *words, "--no-cache", *more) == 1
+        assert lock(output, *argv, "--no-cache", *more) == 1
         assert f"in the output file: {WHEEL.filename}\n" in capsys.readouterr().err
     assert Path(output).read_text() == before
     assert not Path("files").exists()
-    assert lock(output, *words, "-P", "Lamp") == 0
+    assert lock(output, *argv, "-P", "Lamp") == 0
     assert hashes(output) - hashes_of(SOURCE) == hashes_of(TAMPERED)
     release(WHEEL)
-    assert lock(output, *words, "--upgrade") == 0
+    assert lock(output, *argv, "--upgrade") == 0
     assert Path(output).read_text() == before
 
 
@@ -276,8 +276,8 @@ def commits(output: str) -> set[str]:
 def test_a_commit_stays_until_it_is_upgraded(
     index: Folder, repository: Path, output: str, line: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def locked(*words: str) -> set[str]:
-        assert main(["resolve", "-r", "in.txt", "-o", output, "-i", index.url, *words]) == 0
+    def locked(*argv: str) -> set[str]:
+        assert main(["resolve", "-r", "in.txt", "-o", output, "-i", index.url, *argv]) == 0
         return commits(output)
 
     monkeypatch.setenv("REPO", repository.as_uri())

@@ -33,14 +33,14 @@ def python(tmp_path: Path) -> str:
     return str(tmp_path / "venv" / "bin" / "python")
 
 
-def lock(index: FixtureIndex, out: Path, *words: str) -> None:
+def lock(index: FixtureIndex, out: Path, *argv: str) -> None:
     cache = str(out.parent / "cache")
     asked = ["resolve", "app", "--index-url", index.url, "--cache-dir", cache, "-o", str(out)]
-    assert main([*asked, *words]) == 0
+    assert main([*asked, *argv]) == 0
 
 
-def run(*words: str, text: str | None = None) -> str:
-    done = subprocess.run(words, input=text, capture_output=True, text=True, check=False)
+def run(*argv: str, text: str | None = None) -> str:
+    done = subprocess.run(argv, input=text, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -50,12 +50,12 @@ def installed(python: str) -> str:
     return run(python, "-c", code).strip()
 
 
-@pytest.mark.parametrize("words", [(), ("--universal",)])
+@pytest.mark.parametrize("argv", [(), ("--universal",)])
 def test_pip_installs_requirements_with_hashes(
-    index: FixtureIndex, tmp_path: Path, python: str, words: tuple[str, ...]
+    index: FixtureIndex, tmp_path: Path, python: str, argv: tuple[str, ...]
 ) -> None:
     out = tmp_path / "requirements.txt"
-    lock(index, out, "--generate-hashes", *words)
+    lock(index, out, "--generate-hashes", *argv)
     pip = [sys.executable, "-m", "pip", "--python", python, "install", "-q"]
     run(*pip, "--require-hashes", "--index-url", index.url, "-r", str(out))
     assert installed(python) == "1.0 2.0"
@@ -75,11 +75,11 @@ def test_a_lock_for_any_index_and_platform(
     (tmp_path / "tool" / "pyproject.toml").write_text(
         '[project]\nname = "tool"\nversion = "0.1"\ndependencies = ["fast", "app"]\n'
     )
-    words = ["--universal", "--generate-hashes", "--no-annotate", "--only-binary", ":all:"]
-    words += ["--no-emit-package", "Tool"]
+    argv = ["--universal", "--generate-hashes", "--no-annotate", "--only-binary", ":all:"]
+    argv += ["--no-emit-package", "Tool"]
     texts = set()
     for platform in ("linux", "macos"):
-        asked = ["resolve", str(tmp_path / "tool"), "--index-url", index.url, *words]
+        asked = ["resolve", str(tmp_path / "tool"), "--index-url", index.url, *argv]
         assert main([*asked, "--python-platform", platform]) == 0
         texts.add(capsys.readouterr().out)
     (text,) = texts
@@ -97,29 +97,29 @@ def test_pip_reads_them_from_a_pipe(index: FixtureIndex, tmp_path: Path, python:
     out = tmp_path / "requirements.txt"
     lock(index, out, "--generate-hashes")
     pip = [sys.executable, "-m", "pip", "--python", python, "install", "-q"]
-    words = ["--require-hashes", "--index-url", index.url, "-r", "/dev/stdin"]
-    run(*pip, *words, text=out.read_text())
+    argv = ["--require-hashes", "--index-url", index.url, "-r", "/dev/stdin"]
+    run(*pip, *argv, text=out.read_text())
     assert installed(python) == "1.0 2.0"
 
 
-@pytest.mark.parametrize("words", [(), ("--universal",)])
+@pytest.mark.parametrize("argv", [(), ("--universal",)])
 def test_uv_installs_from_pylock(
-    index: FixtureIndex, tmp_path: Path, python: str, words: tuple[str, ...]
+    index: FixtureIndex, tmp_path: Path, python: str, argv: tuple[str, ...]
 ) -> None:
     uv = programs.require("uv")
     out = tmp_path / "pylock.toml"
-    lock(index, out, *words)
+    lock(index, out, *argv)
     cache = str(tmp_path / "uv-cache")
     run(str(uv), "pip", "sync", "--python", python, "--cache-dir", cache, str(out))
     assert installed(python) == "1.0 2.0"
 
 
-@pytest.mark.parametrize("words", [(), ("--universal",)])
+@pytest.mark.parametrize("argv", [(), ("--universal",)])
 def test_pip_installs_from_pylock(
-    index: FixtureIndex, tmp_path: Path, python: str, words: tuple[str, ...]
+    index: FixtureIndex, tmp_path: Path, python: str, argv: tuple[str, ...]
 ) -> None:
     out = tmp_path / "pylock.toml"
-    lock(index, out, *words)
+    lock(index, out, *argv)
     pip = [sys.executable, "-m", "pip", "--python", python, "install", "-q"]
     run(*pip, "--index-url", index.url, "-r", str(out))
     assert installed(python) == "1.0 2.0"

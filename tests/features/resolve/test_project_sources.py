@@ -48,8 +48,8 @@ def test_sources_are_followed(checkout: Checkout, tables: str, line: str) -> Non
     groups = '[dependency-groups]\ndev = ["inhouse"]\nindirect = ["plugin"]\n'
     checkout.write({"pyproject.toml": project("app", "inhouse", more=groups + tables), **MEMBER})
     checkout.write({"r.txt": "-e .", "../other/r.txt": "../app"})
-    for words in ("-r pyproject.toml", "--group dev", "--group indirect", ".", "-r r.txt"):
-        assert line in checkout.pins(words), words
+    for arguments in ("-r pyproject.toml", "--group dev", "--group indirect", ".", "-r r.txt"):
+        assert line in checkout.pins(arguments), arguments
     assert checkout.public.count("/simple/inhouse") == 0
     if tables != PDM:  # whose index is for all names
         assert "inhouse==9.0" in checkout.pins(". --no-sources")

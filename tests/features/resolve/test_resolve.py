@@ -27,8 +27,8 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
     return index
 
 
-def run(*words: str) -> int:
-    return main(["resolve", *words])
+def run(*argv: str) -> int:
+    return main(["resolve", *argv])
 
 
 def pins(text: str) -> dict[str, str]:
@@ -80,8 +80,8 @@ def test_files_of_requirements_constraints_and_overrides(
         assert run("-r", str(tmp_path / "one.in"), "-c", str(tmp_path / "bound.txt")) == 0
         assert pins(capsys.readouterr().out) == {"app": "1.0", "lib": "1.0"}
         (tmp_path / "instead.txt").write_text("lib==3.0\n")
-        words = ["-r", str(tmp_path / "one.in"), "--override", str(tmp_path / "instead.txt")]
-        assert run(*words) == 0
+        argv = ["-r", str(tmp_path / "one.in"), "--override", str(tmp_path / "instead.txt")]
+        assert run(*argv) == 0
         assert pins(capsys.readouterr().out) == {"app": "1.0", "lib": "3.0"}
 
 
@@ -98,8 +98,8 @@ def test_an_excluded_package_is_neither_resolved_nor_requested(
     index.add("given-lib", wheel("given-lib", "1.0", requires=["tool"]))
     Path("given.txt").write_text("given-lib==1.0\n")
     with index:
-        words = ["top", "given_lib==8", "--index-url", index.url, *more]
-        assert run(*words, "--exclude", "GIVEN_lib", "--override", "given.txt") == 0
+        argv = ["top", "given_lib==8", "--index-url", index.url, *more]
+        assert run(*argv, "--exclude", "GIVEN_lib", "--override", "given.txt") == 0
         assert not index.count("/simple/given-lib")
         assert not index.count("/simple/tool")
         out = Path("pylock.toml").read_text() if "-o" in more else capsys.readouterr().out
@@ -108,7 +108,7 @@ def test_an_excluded_package_is_neither_resolved_nor_requested(
             assert [p["name"] for p in tomllib.loads(out)["packages"]] == ["app", "lib", "top"]
         else:
             assert pins(out) == {"app": "1.0", "lib": "2.0", "top": "1.0"}
-        assert run(*words) == 1, "the result without --exclude is another one"
+        assert run(*argv) == 1, "the result without --exclude is another one"
 
 
 def test_a_node_does_not_request_an_excluded_package(
@@ -135,7 +135,7 @@ def test_a_conflict_is_explained_and_exits_1(
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ["lib=="],
         ["lib>=1.*.2"],
@@ -146,10 +146,10 @@ def test_a_conflict_is_explained_and_exits_1(
     ],
 )
 def test_bad_usage_exits_2(
-    index: FixtureIndex, words: list[str], capsys: pytest.CaptureFixture[str]
+    index: FixtureIndex, argv: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with index:
-        assert run(*words, "--index-url", index.url) == 2
+        assert run(*argv, "--index-url", index.url) == 2
     assert capsys.readouterr().err.startswith("error: ")
 
 
@@ -173,20 +173,20 @@ def test_a_result_is_cached_and_revalidated(
     index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "in.txt").write_text("app\n")
-    words = ["-r", str(tmp_path / "in.txt"), "--index-url"]
+    argv = ["-r", str(tmp_path / "in.txt"), "--index-url"]
     with index:
-        assert run(*words, index.url) == 0
+        assert run(*argv, index.url) == 0
         first = capsys.readouterr().out
         index.requests.clear()
-        assert run(*words, index.url) == 0
+        assert run(*argv, index.url) == 0
         assert capsys.readouterr().out == first
         asked = {(seen.path, "if-none-match" in seen.headers) for seen in index.requests}
         assert asked == {("/simple/app/", True), ("/simple/lib/", True)}
         index.add("lib", wheel("lib", "2.5"))
-        assert run(*words, index.url) == 0
+        assert run(*argv, index.url) == 0
         assert pins(capsys.readouterr().out)["lib"] == "2.5"
         (tmp_path / "in.txt").write_text("app\nlib<2\n")
-        assert run(*words, index.url) == 0
+        assert run(*argv, index.url) == 0
         assert pins(capsys.readouterr().out)["lib"] == "1.0"
 
 
@@ -212,15 +212,15 @@ def test_files_of_find_links_are_hashed_and_go_into_every_format(
     ours = wheel("ours", "1.0", requires=["lib<3"])
     (folder / ours.filename).write_bytes(ours.content)
     with index:
-        words = ["ours", "--index-url", index.url, "-f", str(folder), "--generate-hashes"]
-        assert run(*words) == 0
+        argv = ["ours", "--index-url", index.url, "-f", str(folder), "--generate-hashes"]
+        assert run(*argv) == 0
         out = capsys.readouterr().out
         assert pins(out) == {"lib": "2.0", "ours": "1.0"}
         assert f"--hash=sha256:{ours.sha256}" in out
-        assert run(*words, "--format", "pylock") == 0
+        assert run(*argv, "--format", "pylock") == 0
         packages = tomllib.loads(capsys.readouterr().out)["packages"]
         assert packages[1]["wheels"][0]["hashes"] == {"sha256": ours.sha256}
-        assert run(*words, "--download", str(tmp_path / "got")) == 0
+        assert run(*argv, "--download", str(tmp_path / "got")) == 0
     assert {path.name for path in (tmp_path / "got").iterdir()} == {
         ours.filename,
         "lib-2.0-py3-none-any.whl",
@@ -233,11 +233,11 @@ def test_the_first_index_that_has_a_name_keeps_it(
     extra = FixtureIndex()
     extra.add("lib", wheel("lib", "1.5"))
     with index, extra:
-        for words in (
+        for argv in (
             ["--index-url", index.url, "--extra-index-url", extra.url],
             ["--extra-index-url", extra.url, "--index-url", index.url],
         ):
-            assert run("app", *words, "--format", "json") == 0
+            assert run("app", *argv, "--format", "json") == 0
             found = json.loads(capsys.readouterr().out)["packages"]
             assert [each["index"] for each in found] == [index.url, extra.url]
         assert extra.count("/simple/app/") > 0

@@ -42,15 +42,15 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
 
 @pytest.fixture
 def resolve(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> Resolve:
-    def run(*words: str) -> str:
-        assert main(["resolve", *words, "--index-url", index.url]) == 0
+    def run(*argv: str) -> str:
+        assert main(["resolve", *argv, "--index-url", index.url]) == 0
         return capsys.readouterr().out
 
     return run
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ["all.in", "-c", "limits.txt"],
         ["all.in", "--generate-hashes"],
@@ -61,13 +61,13 @@ def resolve(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> Resolve:
         ["empty.in"],
     ],
 )
-def test_the_output_is_that_of_uv(index: FixtureIndex, resolve: Resolve, words: list[str]) -> None:
+def test_the_output_is_that_of_uv(index: FixtureIndex, resolve: Resolve, argv: list[str]) -> None:
     uv = [str(programs.require("uv")), "pip", "compile", "-q", "--no-header", "--no-cache"]
     uv += ["--python", sys.executable]
     with index:
-        ours = resolve("-r", *words)
+        ours = resolve("-r", *argv)
         theirs = subprocess.run(
-            [*uv, "--index-url", index.url, *words], capture_output=True, text=True, check=True
+            [*uv, "--index-url", index.url, *argv], capture_output=True, text=True, check=True
         )
     assert ours == theirs.stdout
 
@@ -96,12 +96,12 @@ def test_hashes_are_those_of_all_files(
         for tag in tags
     ]
     index.add("fast", *files, sdist("fast", "1.0"))
-    words = ["fast", "--python-version", "3.12", "--python-platform", "linux"]
+    argv = ["fast", "--python-version", "3.12", "--python-platform", "linux"]
     with index, way_to(index, through_node=through_node):
-        assert resolve(*words) == "fast==1.0\n"
-        text = resolve(*words, "--generate-hashes")
+        assert resolve(*argv) == "fast==1.0\n"
+        text = resolve(*argv, "--generate-hashes")
         assert all(each.sha256 in text for each in index.projects["fast"])
-        (package,) = tomllib.loads(resolve(*words, "--format", "pylock"))["packages"]
+        (package,) = tomllib.loads(resolve(*argv, "--format", "pylock"))["packages"]
         assert [each["name"] for each in package["wheels"]] == sorted(f.filename for f in files)
 
 
@@ -112,18 +112,18 @@ def test_pins_in_the_output_file_are_kept(
 ) -> None:
     out = Path(name)
     with index, way_to(index, through_node=through_node):
-        words = ["app", "-o", name]
-        resolve(*words)
+        argv = ["app", "-o", name]
+        resolve(*argv)
         before = out.read_text()
         index.add("app", wheel("app", "1.1", requires=["lib"]))
         index.add("lib", wheel("lib", "3.0"), wheel("lib", "4.0"))
-        resolve(*words, "--refresh")
+        resolve(*argv, "--refresh")
         assert out.read_text() == before
-        resolve(*words, "-P", "Lib==3.0")
+        resolve(*argv, "-P", "Lib==3.0")
         assert versions(out) == {"app": "1.0", "lib": "3.0"}
-        resolve(*words, "lib>2", "--upgrade-package", "lib")
+        resolve(*argv, "lib>2", "--upgrade-package", "lib")
         assert versions(out) == {"app": "1.0", "lib": "4.0"}
-        resolve(*words, "--upgrade")
+        resolve(*argv, "--upgrade")
         assert versions(out) == {"app": "1.1", "lib": "4.0"}
 
 
@@ -141,8 +141,8 @@ def test_a_pin_that_was_yanked_is_kept_and_one_that_no_longer_fits_is_not(
     index.add("yanked", wheel("yanked", "1.0", yanked="broken"), wheel("yanked", "0.9"))
     Path("lock.txt").write_text("not a pin\nlib==1.5\nyanked==1.0\n-e somewhere\n")
     with index:
-        words = ["resolve", "lib", "yanked", "-o", "lock.txt", "--index-url", index.url]
-        assert main(words) == 0
+        argv = ["resolve", "lib", "yanked", "-o", "lock.txt", "--index-url", index.url]
+        assert main(argv) == 0
     assert Path("lock.txt").read_text() == "lib==2.0\nyanked==1.0\n"
     assert capsys.readouterr().err == "warning: yanked 1.0 was yanked: broken\n"
 
@@ -173,13 +173,13 @@ def test_a_warning_where_pip_will_refuse_the_answer(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with index:
-        words = ["resolve", "lib<2", "--index-url", index.url, "--python-version", "3.12"]
-        assert main(words) == 0
+        argv = ["resolve", "lib<2", "--index-url", index.url, "--python-version", "3.12"]
+        assert main(argv) == 0
         assert capsys.readouterr().err == (
             "warning: lib 1.0 requires Python <3.9: pip will refuse to install it on 3.12.0 "
             "without --ignore-requires-python\n"
         )
-        assert main([*words, "--ignore-requires-python"]) == 0
+        assert main([*argv, "--ignore-requires-python"]) == 0
         assert capsys.readouterr().err == ""
 
 
@@ -193,12 +193,12 @@ def test_a_project_is_resolved_with_its_extras(
         '[project.optional-dependencies]\ndev = ["tool"]\nall = ["my-app[dev]", "colors"]\n'
     )
     with index:
-        words = ["-r", "pyproject.toml", "--no-annotate"]
-        assert resolve(*words) == "lib==1.0\n"
-        assert resolve(*words, "--extra", "dev") == "lib==1.0\ntool==0.1\n"
-        assert resolve(*words, "--extra", "all") == "colors==0.4\nlib==1.0\ntool==0.1\n"
-        assert resolve(*words, "--all-extras") == "colors==0.4\nlib==1.0\ntool==0.1\n"
-        assert main(["resolve", *words, "--extra", "docs", "--index-url", index.url]) == 2
+        argv = ["-r", "pyproject.toml", "--no-annotate"]
+        assert resolve(*argv) == "lib==1.0\n"
+        assert resolve(*argv, "--extra", "dev") == "lib==1.0\ntool==0.1\n"
+        assert resolve(*argv, "--extra", "all") == "colors==0.4\nlib==1.0\ntool==0.1\n"
+        assert resolve(*argv, "--all-extras") == "colors==0.4\nlib==1.0\ntool==0.1\n"
+        assert main(["resolve", *argv, "--extra", "docs", "--index-url", index.url]) == 2
         assert "has no extra 'docs'\nhint: its extras: dev, all" in capsys.readouterr().err
 
 
@@ -242,8 +242,8 @@ def test_locks_name_the_index_of_the_files_not_the_node(
     monkeypatch.setenv("DPIP_HOME", str(home))
     with index, node(home, "--index-url", index.url) as process:
         for name in ("pylock.toml", "lock.json"):
-            for words in (["app"], ["app", "--extra-index-url", index.url]):
-                assert main(["resolve", *words, "-o", name]) == 0
+            for argv in (["app"], ["app", "--extra-index-url", index.url]):
+                assert main(["resolve", *argv, "-o", name]) == 0
                 text = Path(name).read_text()
                 assert process.url not in text
                 assert f"{index.origin}/packages/app-1.0-py3-none-any.whl" in text

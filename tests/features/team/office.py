@@ -145,14 +145,14 @@ class Member:
         return await self.get(f"/files/{archive.sha256}/{archive.filename}")
 
 
-async def dpip(office: Office, home: str, *words: str) -> tuple[int, str]:
+async def dpip(office: Office, home: str, *argv: str) -> tuple[int, str]:
     output = io.StringIO()
     with (
         contextlib.redirect_stdout(output),
         contextlib.redirect_stderr(output),
         patch.dict(os.environ, DPIP_INDEX_URL=office.index.url),
     ):
-        code = await asyncio.to_thread(main, [*words, "--home", str(office.folder / home)])
+        code = await asyncio.to_thread(main, [*argv, "--home", str(office.folder / home)])
     return code, output.getvalue()
 
 

@@ -101,10 +101,10 @@ def test_a_snapshot_of_what_needed_a_login_comes_with_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     car = tmp_path / "shop.car"
-    words = ["snapshot", "create", "uv.lock", "-o", str(car), "--home", str(tmp_path / "home")]
+    argv = ["snapshot", "create", "uv.lock", "-o", str(car), "--home", str(tmp_path / "home")]
     with patch.object(snapshot, "_needed_files", return_value=([], [])):
-        assert (main(words), "warning" in capsys.readouterr().err) == (0, False)
+        assert (main(argv), "warning" in capsys.readouterr().err) == (0, False)
         UpstreamSharing(Settings(home=tmp_path / "home")).note_login()
-        assert main(words) == 0
+        assert main(argv) == 0
     assert "share_upstream off" in capsys.readouterr().err
     assert is_private(car)

@@ -291,9 +291,9 @@ async def test_plain_uv_uses_the_server_and_locks_the_original_urls(office: Offi
         f'[[tool.uv.index]]\nname = "second"\nurl = "{index.url.rstrip("/")}"\nexplicit = true\n'
     )
 
-    def uv(config: Path, *words: str) -> None:
+    def uv(config: Path, *argv: str) -> None:
         variables = {"XDG_CONFIG_HOME": str(config), "UV_PYTHON": sys.executable}
-        command = [str(programs.require("uv")), "--no-cache", *words]
+        command = [str(programs.require("uv")), "--no-cache", *argv]
         if config.exists():
             command = ["sh", "-c", '. "$0"; "$@"', str(settings / "uv.sh"), *command]
         subprocess.run(command, cwd=folder, env=os.environ | variables, check=True)
@@ -318,8 +318,8 @@ async def test_uv_cannot_use_a_node_for_an_index_with_two_hosts_of_files(office:
         f'[[tool.uv.index]]\nname = "second"\nurl = "{index.url}"\n'
     )
 
-    def uv(*words: str) -> subprocess.CompletedProcess[str]:
-        command = [str(programs.require("uv")), "--no-cache", *words]
+    def uv(*argv: str) -> subprocess.CompletedProcess[str]:
+        command = [str(programs.require("uv")), "--no-cache", *argv]
         variables = {"XDG_CONFIG_HOME": str(folder / "config"), "UV_PYTHON": sys.executable}
         environ = os.environ | variables
         return subprocess.run(

@@ -125,8 +125,8 @@ def test_a_lock_with_the_teams_index_and_a_patch_is_prefetched(tmp_path: Path) -
             "-o",
             str(project / "pylock.toml"),
         ]
-        for words in (lock, ["prefetch", str(project)], ["prefetch", "--check", str(project)]):
-            done = dpip(*words, **member)
+        for argv in (lock, ["prefetch", str(project)], ["prefetch", "--check", str(project)]):
+            done = dpip(*argv, **member)
             assert done.returncode == 0, done.stdout + done.stderr
         packages = tomllib.loads((project / "pylock.toml").read_text())["packages"]
         assert [(each["version"], each["index"].rstrip("/")) for each in packages] == [

@@ -210,7 +210,7 @@ class Story:
         }  # fmt: skip
         output = builder.run(NEW_ENVIRONMENT)
         for line in code_in(*guide, "dockerfile").splitlines():
-            match [word for word in line.split() if not word.startswith(("--mount", "--chmod"))]:
+            match [arg for arg in line.split() if not arg.startswith(("--mount", "--chmod"))]:
                 case ["ARG", assignment]:
                     name, value = assignment.split("=")
                     builder.environ[name] = value
@@ -219,10 +219,10 @@ class Story:
                     builder.run(
                         f"mkdir -p ~{Path(path).parent}; python3 -c '{fetch}' {url} ~{path}"
                     )
-                case ["RUN", ".", script, *words]:
-                    output += builder.run(f". ~{script} {' '.join(words)} {extra}", fails=fails)
-                case ["RUN", *words]:
-                    output += builder.run(" ".join(words), fails=fails)
+                case ["RUN", ".", script, *argv]:
+                    output += builder.run(f". ~{script} {' '.join(argv)} {extra}", fails=fails)
+                case ["RUN", *argv]:
+                    output += builder.run(" ".join(argv), fails=fails)
                 case other:
                     assert other in ([], ["COPY", ".", "."])
         return output

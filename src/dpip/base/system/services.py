@@ -179,7 +179,7 @@ def describe(
         ).decode()
     lines = (f"Environment={_quoted(f'{name}={value}')}\n" for name, value in environ.items())
     return _UNIT.format(
-        command=" ".join(_quoted(word).replace("$", "$$") for word in command),
+        command=" ".join(_quoted(arg).replace("$", "$$") for arg in command),
         environment="".join(lines),
         sandbox=_sandbox(home, Path(command[0]), writable),
         target="multi-user.target" if _is_root() else "default.target",
@@ -197,9 +197,9 @@ def _sandbox(home: Path, python: Path, writable: Sequence[Path]) -> str:
     return f"{lines}{_SYSTEM_SANDBOX}User={home.stat().st_uid}\n" if _is_root() else lines
 
 
-def _quoted(word: str) -> str:
-    r"""Quote a word for systemd, where `%`, `\` and `"` have a meaning."""
-    escaped = word.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
+def _quoted(arg: str) -> str:
+    r"""Quote an argument for systemd, where `%`, `\` and `"` have a meaning."""
+    escaped = arg.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{escaped}"'
 
 

@@ -65,7 +65,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Print a script, or the completions of a line. Raises UsageError."""
     if args.line is not None:
-        sys.stdout.writelines(f"{word}\n" for word in complete(args.line, args.command_table))
+        sys.stdout.writelines(
+            f"{candidate}\n" for candidate in complete(args.line, args.command_table)
+        )
     elif shell := args.shell or args.flag:
         sys.stdout.write(SCRIPTS[shell])
     else:
@@ -74,60 +76,62 @@ def run(args: argparse.Namespace) -> int:
 
 
 def complete(line: str, command_table: CommandTable) -> list[str]:
-    """Return the completions of the last word of a command line."""
-    words = line.split()[1:]
-    current = words.pop() if words and not line.endswith(" ") else ""
+    """Return the completions of the last argument of a command line."""
+    argv = line.split()[1:]
+    current = argv.pop() if argv and not line.endswith(" ") else ""
     return sorted(
-        {word for word in _candidates(words, current, command_table) if word.startswith(current)}
+        {
+            candidate
+            for candidate in _candidates(argv, current, command_table)
+            if candidate.startswith(current)
+        }
     )
 
 
-def _candidates(words: list[str], current: str, command_table: CommandTable) -> list[str]:
+def _candidates(argv: list[str], current: str, command_table: CommandTable) -> list[str]:
     commands = top_level(command_table)
     is_option = current.startswith("-")
-    if words in ([], ["help"]):
+    if argv in ([], ["help"]):
         return (
             ["--help", "--version"]
             if is_option
             else [*commands, *pip_commands.LOCAL, *pip_commands.REMOTE]
         )
-    if words[0] == "run":
-        return ["--help", NO_NODE] if is_option and len(words) == 1 else []
-    if words[0] not in commands or words[:2] == ["index", "versions"]:
-        if words[0] in {"show", "uninstall"} and not is_option and words[-1] != "-r":
+    if argv[0] == "run":
+        return ["--help", NO_NODE] if is_option and len(argv) == 1 else []
+    if argv[0] not in commands or argv[:2] == ["index", "versions"]:
+        if argv[0] in {"show", "uninstall"} and not is_option and argv[-1] != "-r":
             return _installed()
         if is_option:
-            return [*_from_pip(words, current), NO_NODE]
-        return _from_pip(words, current) if words == ["cache"] else []
-    if words[0] == "config" and words[-1] in {"get", "set", "unset"} and not is_option:
+            return [*_from_pip(argv, current), NO_NODE]
+        return _from_pip(argv, current) if argv == ["cache"] else []
+    if argv[0] == "config" and argv[-1] in {"get", "set", "unset"} and not is_option:
         return list(settings.names())
-    parser = parser_of(words[0], command_table, words)
-    shared = {"config": ["debug", "edit"], "index": ["versions"]}.get(" ".join(words), [])
-    return [*_from_parser(parser, words[1:], is_option=is_option), *shared]
+    parser = parser_of(argv[0], command_table, argv)
+    shared = {"config": ["debug", "edit"], "index": ["versions"]}.get(" ".join(argv), [])
+    return [*_from_parser(parser, argv[1:], is_option=is_option), *shared]
 
 
-def _from_parser(
-    parser: argparse.ArgumentParser, words: list[str], *, is_option: bool
-) -> list[str]:
-    for position, word in enumerate(words):
-        if child := subcommands(parser).get(word):
-            return _from_parser(child, words[position + 1 :], is_option=is_option)
+def _from_parser(parser: argparse.ArgumentParser, argv: list[str], *, is_option: bool) -> list[str]:
+    for position, arg in enumerate(argv):
+        if child := subcommands(parser).get(arg):
+            return _from_parser(child, argv[position + 1 :], is_option=is_option)
     actions = [each for each in parser._actions if each.help != argparse.SUPPRESS]  # noqa: SLF001
     if is_option:
         return [option for action in actions for option in action.option_strings]
     waiting = [
-        each for each in actions if each.nargs != 0 and {*words[-1:]} & {*each.option_strings}
+        each for each in actions if each.nargs != 0 and {*argv[-1:]} & {*each.option_strings}
     ]
     positional = [each for each in actions if not each.option_strings]
     return [str(choice) for action in waiting or positional for choice in action.choices or ()]
 
 
-def _from_pip(words: list[str], current: str) -> list[str]:
+def _from_pip(argv: list[str], current: str) -> list[str]:
     """Ask dpip's own pip, with -P: pressing Tab must not run code of the current folder."""
     question = {
         "PIP_AUTO_COMPLETE": "1",
-        "COMP_WORDS": " ".join(["pip", *words, current]),
-        "COMP_CWORD": str(len(words) + 1),
+        "COMP_WORDS": " ".join(["pip", *argv, current]),
+        "COMP_CWORD": str(len(argv) + 1),
     }
     done = subprocess.run(
         [sys.executable, "-P", "-m", "pip"],
@@ -136,7 +140,7 @@ def _from_pip(words: list[str], current: str) -> list[str]:
         text=True,
         check=False,
     )
-    return [word.rstrip("=") for word in done.stdout.split()]
+    return [candidate.rstrip("=") for candidate in done.stdout.split()]
 
 
 def _installed() -> list[str]:

@@ -68,14 +68,14 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
-def _joined(name: str, words: list[str]) -> str:
+def _joined(name: str, arguments: list[str]) -> str:
     """Return the value in some arguments. Only a number and its unit need no quotes."""
-    if len(words) > 1:
+    if len(arguments) > 1:
         settings.check_name(name)
         if not settings.is_quantity(name):
             hint = "separate the items of a list with commas, and put a text with spaces in quotes"
-            raise UsageError(f"setting {name} takes one value, not {len(words)}", hint=hint)
-    return " ".join(words)
+            raise UsageError(f"setting {name} takes one value, not {len(arguments)}", hint=hint)
+    return " ".join(arguments)
 
 
 def _list(config: settings.Settings, *, as_json: bool) -> int:

@@ -29,19 +29,19 @@ USE_PIP = "--use-pip"
 
 def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
-    arguments = [word for word in argv if word not in {NO_NODE, USE_PIP}]
+    arguments = [arg for arg in argv if arg not in {NO_NODE, USE_PIP}]
     name = command_name(argv)
-    # After another option, the last word may be its value, as in `install six --log -h`.
-    has_other_options = any(word.startswith("-") for word in argv[:-1])
+    # After another option, the last argument may be its value, as in `install six --log -h`.
+    has_other_options = any(arg.startswith("-") for arg in argv[:-1])
     asks_help = argv[-1] in {"-h", "--help"} and not has_other_options
     command = pip_command(name, arguments, os.environ, only_help=asks_help)
     uses_no_index = not name or name in LOCAL or asks_help
     if NO_NODE in argv or uses_no_index:
         return run(*pip_process(command, os.environ))
 
-    def launch(words: Sequence[str], environ: Mapping[str, str]) -> int:
+    def launch(args: Sequence[str], environ: Mapping[str, str]) -> int:
         if name not in INSTALLS:
-            return run(*pip_process(words, environ))
-        return command_table.run_install(words, environ, use_pip=USE_PIP in argv)
+            return run(*pip_process(args, environ))
+        return command_table.run_install(args, environ, use_pip=USE_PIP in argv)
 
     return run_through_node(command, "pip runs with your own settings", command_table, launch)

@@ -34,16 +34,16 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
     for name in ("VIRTUAL_ENV", "CONDA_PREFIX", "UV_PROJECT_ENVIRONMENT", "PIP_TARGET"):
         if environ.get(name):
             yield Path(environ[name])
-    words = [part for word in command for part in word.split("=", 1)]
-    options = list(pairwise(["--python", *words]))
-    if "pip" in words:
+    arguments = [part for arg in command for part in arg.split("=", 1)]
+    options = list(pairwise(["--python", *arguments]))
+    if "pip" in arguments:
         options += [("--python", environ.get(name, "")) for name in ("UV_PYTHON", "PIP_PYTHON")]
     for option, value in options:
         if value and option in {"--target", "-t", "--prefix", "--python", "-p"}:
             path = Path(value)
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
     if command and Path(command[0]).stem in {"uv", "uvx"}:
-        names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
+        names = {normalize(re.split(r"[^\w.-]", arg)[0]) for arg in arguments}
         yield from (folder for folder in uv_tools(environ).glob("*") if folder.name in names)
     with contextlib.suppress(OSError):
         # The environment is at the root of a project or workspace, which may be further up.

@@ -2,7 +2,7 @@
 
 Tools have many options that take a package past the node, and gain more. None of them is listed
 here: whatever is new gets judged, however it came. Nor does this know which options name a folder.
-Each word of the command, and each variable of pip and uv, is taken for one.
+Each argument of the command, and each variable of pip and uv, is taken for one.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.uv_cache import UvCache
 
 MAX_BASES = 8
-"""Folders in a command against which its other words are resolved, as after `cd`."""
+"""Folders in a command against which its other arguments are resolved, as after `cd`."""
 _ENVIRONMENTS = ("*/pyvenv.cfg", ".[tn]ox/*/pyvenv.cfg")
 _PIP_FOLDERS = ("target", "prefix", "root", "dest", "wheel-dir", "python")
 _WITH_FOLDERS = ("PIP_", "UV_", "POETRY_", "PYTHONUSERBASE", "WORKON_HOME")
@@ -56,7 +56,7 @@ class Installs:
             for project, version, place, kept in cache.entries:
                 if kept is not None and place in cache.environments:
                     self._add(project, version, kept, place)
-        if not {"download", "wheel"}.isdisjoint(_words(command)):
+        if not {"download", "wheel"}.isdisjoint(_arguments(command)):
             for path in (path for place in places for path in _children(place, "*")):
                 if name := project_from_filename(path.name):
                     self._add(name, "", path, None)
@@ -98,15 +98,15 @@ def reused_environments(
     """
     # A script may name uv in its first line.
     first_line = beginning(Path(command[0]), 256).partition(b"\n")[0].decode("latin-1")
-    words = {Path(word).stem for word in _words([*command, first_line])}
-    if "uvx" not in words and not {"uv", "run"} <= words:
+    mentioned = {Path(arg).stem for arg in _arguments([*command, first_line])}
+    if "uvx" not in mentioned and not {"uv", "run"} <= mentioned:
         return set()
     files = read_files(command, Path.cwd(), environ)
     locked = [package.name for lock in files.locks for package in packages_in(lock)]
     texts = [*command[1:], *files.texts, *locked]
-    words = set(re.findall(r"\w[\w.-]*", " ".join(texts)))
-    words |= {re.sub(r"\W+", "-", Path(word).stem) for word in command if os.path.isfile(word)}  # noqa: PTH113
-    names = {project_from_filename(word) or normalize(word.removesuffix(".py")) for word in words}
+    mentioned = set(re.findall(r"\w[\w.-]*", " ".join(texts)))
+    mentioned |= {re.sub(r"\W+", "-", Path(arg).stem) for arg in command if os.path.isfile(arg)}  # noqa: PTH113
+    names = {project_from_filename(arg) or normalize(arg.removesuffix(".py")) for arg in mentioned}
     return {
         place
         for cache in caches
@@ -118,22 +118,24 @@ def reused_environments(
 
 def named_environments(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     """Return where a command may find an earlier install: by its folders and by its programs."""
-    words = _words(_expanded(command, environ))
-    named = _paths(words)
+    arguments = _arguments(_expanded(command, environ))
+    named = _paths(arguments)
     places = [place for folder in _folders(named) for place in (folder, folder / ".venv")]
     search = os.pathsep.join(os.get_exec_path(environ))
-    programs = [find_program(word, search) for word in words]
+    programs = [find_program(arg, search) for arg in arguments]
     programs += map(str, filter(os.path.isfile, named))
     for program in filter(None, programs):
         # The program of a tool is a link into its environment, and Python a link out of it.
         above = (Path(each(program)).parent.parent for each in (os.path.abspath, os.path.realpath))
         places += [folder for folder in above if beginning(folder / "pyvenv.cfg", 1)]
-    if "--system" in words and (python := find_program("python3", search)):
+    if "--system" in arguments and (python := find_program("python3", search)):
         places.append(Path(python).parent.parent)
-    if not {"uv", "uvx"}.isdisjoint(Path(word).stem for word in words):
-        names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
+    if not {"uv", "uvx"}.isdisjoint(Path(arg).stem for arg in arguments):
+        names = {normalize(re.split(r"[^\w.-]", arg)[0]) for arg in arguments}
         tools = _children(uv_tools(environ), "*")
-        places += [tool for tool in tools if tool.name in names or {"tool", "--all"} <= {*words}]
+        places += [
+            tool for tool in tools if tool.name in names or {"tool", "--all"} <= {*arguments}
+        ]
     return _folders(places)
 
 
@@ -145,36 +147,36 @@ def archives_to_run(command: Sequence[str], environ: Mapping[str, str]) -> list[
 
 
 def _expanded(command: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """Return a command, followed by what a shell would make of its words with variables."""
+    """Return a command, followed by what a shell would make of its arguments with variables."""
     values = {**environ, "PWD": str(Path.cwd())}
-    texts = (word.replace("$(pwd)", "${PWD}") for word in command if "$" in word)
+    texts = (arg.replace("$(pwd)", "${PWD}") for arg in command if "$" in arg)
     return [*command, *(Template(text).safe_substitute(values) for text in texts)]
 
 
-def _paths(words: Iterable[str]) -> list[Path]:
-    """Return what words may mean as paths: from here, and from the folders among them."""
-    paths = [Path(os.path.expanduser(word)) for word in words]  # noqa: PTH111
+def _paths(arguments: Iterable[str]) -> list[Path]:
+    """Return what arguments may mean as paths: from here, and from the folders among them."""
+    paths = [Path(os.path.expanduser(arg)) for arg in arguments]  # noqa: PTH111
     return [base / path for base in _folders([Path(), *paths])[:MAX_BASES] for path in paths]
 
 
-def _words(command: Sequence[str]) -> list[str]:
-    """Return the words of a command, also within `sh -c`, `--option=VALUE` and `-tVALUE`."""
-    words = [part for word in command for part in (word, word.partition("=")[2])]
-    words += re.findall(r"""[^\s=;&|()'"]+""", " ".join(command))
-    words += [text for word in command for _, text in re.findall(r"""(['"])(.*?)\1""", word)]
-    words += [word[2:] for word in words if re.match(r"-\w.", word)]
-    return list(dict.fromkeys(filter(None, words)))
+def _arguments(command: Sequence[str]) -> list[str]:
+    """Return the arguments of a command, also within `sh -c`, `--option=VALUE` and `-tVALUE`."""
+    arguments = [part for arg in command for part in (arg, arg.partition("=")[2])]
+    arguments += re.findall(r"""[^\s=;&|()'"]+""", " ".join(command))
+    arguments += [text for arg in command for _, text in re.findall(r"""(['"])(.*?)\1""", arg)]
+    arguments += [arg[2:] for arg in arguments if re.match(r"-\w.", arg)]
+    return list(dict.fromkeys(filter(None, arguments)))
 
 
 def _places(command: Sequence[str], environ: Mapping[str, str]) -> list[Path]:
     """Return the existing folders that a command may install or download into."""
     pip = settings_on(_PIP_FOLDERS, environ)
-    words = _words(_expanded(command, environ))
-    words += [value for name, value in environ.items() if name.startswith(_WITH_FOLDERS)]
-    words += [each.get(key, "") for each in pip.values.values() for key in _PIP_FOLDERS]
+    arguments = _arguments(_expanded(command, environ))
+    arguments += [value for name, value in environ.items() if name.startswith(_WITH_FOLDERS)]
+    arguments += [each.get(key, "") for each in pip.values.values() for key in _PIP_FOLDERS]
     for document in settings_of_uv(command, Path.cwd(), environ).values():
-        words += [value for value in table(document, "pip").values() if isinstance(value, str)]
-    named = _paths(words)
+        arguments += [value for value in table(document, "pip").values() if isinstance(value, str)]
+    named = _paths(arguments)
     # A program belongs to the environment above its `bin`, or on Windows to the one that it is in.
     programs = [path.parent for path in named if os.path.isfile(path)]  # noqa: PTH113
     programs += map(Path, os.get_exec_path(environ))
@@ -204,7 +206,7 @@ def _usual_places(environ: Mapping[str, str]) -> Iterator[Path]:
 
 
 def _folders(paths: Iterable[Path]) -> list[Path]:
-    # Unlike the method of `Path`, this takes any word, also one that is too long for a path.
+    # Unlike the method of `Path`, this takes any argument, also one that is too long for a path.
     folders = filter(os.path.isdir, dict.fromkeys(paths))
     return [Path(each) for each in dict.fromkeys(map(os.path.realpath, folders))]
 

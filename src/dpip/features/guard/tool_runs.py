@@ -36,7 +36,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     """Apply the rules around the run of a tool. Raises UvCacheNotCleaned and PackageBlocked."""
     if run.direct_indexes:
         _warn_unguarded(run.settings, sorted(run.direct_indexes))
-    command, home, since = run.command.words, run.settings.home, time.time()
+    command, home, since = run.command.argv, run.settings.home, time.time()
     caches = caches_of_command(run.command) if may_start("uv", command) else []
     checked = None
     if run.has_rules:

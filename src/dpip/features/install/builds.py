@@ -84,23 +84,23 @@ class PipBuilds:
         given = [*(each for each in self._options.given if each.name in FOR_BUILDS), *wanted]
         # What was in a file stays in one: it may have a password, and all users can see arguments.
         lines = [
-            shlex.join(each.words()) if each.name else each.value
+            shlex.join(each.argv()) if each.name else each.value
             for each in given
             if each.place == "file"
         ]
-        arguments = [word for each in given if each.place == "argument" for word in each.words()]
+        arguments = [arg for each in given if each.place == "argument" for arg in each.argv()]
         with tempfile.TemporaryDirectory(dir=self._folder) as private:
             requirements = Path(private, "requirements.txt")
             requirements.write_text("\n".join(lines), "utf-8-sig")
             arguments += ["--no-deps", "--ignore-installed", "--quiet", "--no-input"]
             arguments += ["--disable-pip-version-check", "-r", str(requirements), *more]
             command = self._command
-            words, environ = pip_process([*command.start, "install", *arguments], command.environ)
+            argv, environ = pip_process([*command.start, "install", *arguments], command.environ)
             with (
                 progress(self._options, "building"),
                 Children() as children,
                 subprocess.Popen(
-                    words, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
+                    argv, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
                 ) as pip,
             ):
                 children.add(pip)

@@ -33,7 +33,7 @@ USE_PIP = "DPIP_USE_PIP"
 """The variable that means the same as `--use-pip`."""
 
 
-def run(words: Sequence[str], environ: Mapping[str, str], *, use_pip: bool = False) -> int:
+def run(argv: Sequence[str], environ: Mapping[str, str], *, use_pip: bool = False) -> int:
     """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code.
 
     Raises CannotWrite if the disk is full; the environment is then as it was.
@@ -41,7 +41,7 @@ def run(words: Sequence[str], environ: Mapping[str, str], *, use_pip: bool = Fal
     use_pip = use_pip or environ.get(USE_PIP, "0").lower() not in {"", *OFF}
     try:
         with stopping_on_signals():
-            return _choose(PipCommand(words, environ), use_pip=use_pip)
+            return _choose(PipCommand(argv, environ), use_pip=use_pip)
     except Stopped as stopped:
         return stopped.exit_code
 
@@ -95,6 +95,6 @@ def _explain(line: str, command: PipCommand, examined: ExaminedCommand | None) -
     if examined is not None:
         is_verbose = examined.options.verbosity > 0
     else:
-        is_verbose = any(word[:2] == "-v" or word == "--verbose" for word in command.arguments)
+        is_verbose = any(arg[:2] == "-v" or arg == "--verbose" for arg in command.arguments)
     if is_verbose:
         sys.stderr.write(f"dpip: {line}\n")

@@ -29,7 +29,7 @@ def check_options(options: PipOptions) -> None:
     """Check that dpip obeys each option, wherever it is given."""
     for each in options.given:
         shown = f"the setting {each.name}" if each.place == "setting" else f"--{each.name}"
-        is_off = each.is_known and not each.value and len(each.words()) == 1
+        is_off = each.is_known and not each.value and len(each.argv()) == 1
         if not each.name or is_off:
             continue
         is_handled = each.name in (_IN_FILES if each.place == "file" else HANDLED[options.command])

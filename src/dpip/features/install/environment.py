@@ -70,17 +70,17 @@ class PythonFacts(msgspec.Struct, frozen=True):
 class PipCommand:
     """`PYTHON -m pip [--python TARGET] ARGUMENTS`, taken apart, and its variables."""
 
-    def __init__(self, words: Sequence[str], environ: Mapping[str, str]) -> None:
+    def __init__(self, argv: Sequence[str], environ: Mapping[str, str]) -> None:
         self.environ = environ
-        self.start, self.arguments = list(words[:3]), list(words[3:])
-        self.python = words[0]
+        self.start, self.arguments = list(argv[:3]), list(argv[3:])
+        self.python = argv[0]
         self.pip_folder = ""
         """The folder that has pip, if `python` is not the one that pip belongs to."""
         if target := named_python(self.arguments):
-            own = find_spec("pip") if words[0] == sys.executable else None
+            own = find_spec("pip") if argv[0] == sys.executable else None
             pip = Path(own.origin).parent if own and own.origin else pip_of(Path(self.python))
             if pip is not None:
-                self.start, self.arguments = list(words[:5]), list(words[5:])
+                self.start, self.arguments = list(argv[:5]), list(argv[5:])
                 self.python, self.pip_folder = target, str(pip.parent)
 
 

@@ -104,7 +104,7 @@ class GivenOption(NamedTuple):
         """Whether its value is one that dpip can obey."""
         return re.fullmatch(_VALUES.get(self.name, ".+"), self.value) is not None
 
-    def words(self) -> list[str]:
+    def argv(self) -> list[str]:
         """Return it as pip's arguments."""
         if not self.name:
             return [self.value]
@@ -144,7 +144,7 @@ class PipOptions(NamedTuple):
 
 def parse_arguments(arguments: Sequence[str]) -> PipOptions:
     """Parse what follows `pip` on a command line. Raises LeftToPip."""
-    given = list(parse_words(arguments, "argument"))
+    given = list(parse_argv(arguments, "argument"))
     command = next((each for each in given if not each.name), None)
     if command is None or command.value not in HANDLED:
         raise LeftToPip("the command is neither install nor download")
@@ -155,26 +155,26 @@ def parse_arguments(arguments: Sequence[str]) -> PipOptions:
     return PipOptions(command.value, given)
 
 
-def parse_words(words: Iterable[str], place: Place) -> Iterator[GivenOption]:
-    """Yield the options and requirements in some words. Raises LeftToPip for unknown options."""
-    rest = list(words)[::-1]
+def parse_argv(argv: Iterable[str], place: Place) -> Iterator[GivenOption]:
+    """Yield the options and requirements in `argv`. Raises LeftToPip for unknown options."""
+    rest = list(argv)[::-1]
     while rest:
-        word = rest.pop()
-        if not word.startswith("-"):
-            yield GivenOption("", word, place)
+        arg = rest.pop()
+        if not arg.startswith("-"):
+            yield GivenOption("", arg, place)
             continue
-        if word.startswith("--"):
-            written, equals, value = word[2:].partition("=")
+        if arg.startswith("--"):
+            written, equals, value = arg[2:].partition("=")
             shown, is_attached = f"--{written}", bool(equals)
         else:
-            written = shown = word[:2]
-            value, is_attached = word[2:], len(word) > 2
+            written = shown = arg[:2]
+            value, is_attached = arg[2:], len(arg) > 2
         name = _ALIASES.get(written) or _NEGATIONS.get(written, written)
         if name not in _TAKES_VALUE or written == "warn-conflicts":
             raise LeftToPip(f"dpip does not know the option {shown}")
         if _TAKES_VALUE[name] and (is_attached or rest):
             yield GivenOption(name, value if is_attached else rest.pop(), place)
-        elif _TAKES_VALUE[name] or (is_attached and word.startswith("--")):
+        elif _TAKES_VALUE[name] or (is_attached and arg.startswith("--")):
             raise LeftToPip(f"{shown} is not used as it should be")
         else:
             yield GivenOption(name, "" if written in _NEGATIONS else "1", place)

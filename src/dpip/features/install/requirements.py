@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.features.install.options import FOR_TAGS, GivenOption, LeftToPip, parse_words
-from dpip.resolver.formats.requirements_txt import logical_lines, parse_requirement, split_words
+from dpip.features.install.options import FOR_TAGS, GivenOption, LeftToPip, parse_argv
+from dpip.resolver.formats.requirements_txt import logical_lines, parse_requirement, split_argv
 from dpip.resolver.installing import applies
 from dpip.resolver.project_files import ProjectFiles
 from dpip.resolver.search.facts import CandidateFile
@@ -100,9 +100,9 @@ class WantedPackages:
             raise LeftToPip("requirements files include each other too deeply")
         for number, written in logical_lines(self._read(path)):
             line = _VARIABLE.sub(lambda match: self._environ.get(match[1]) or match[0], written)
-            # The options begin at the first word with a dash.
+            # The options begin at the first argument with a dash.
             text, rest = re.split(r"(?:^| )(?=-)|$", line, maxsplit=1)
-            options = list(parse_words(split_words(rest), "file"))
+            options = list(parse_argv(split_argv(rest), "file"))
             if text and all(each.name == "hash" and each.has_known_value for each in options):
                 hashes = [each.value for each in options]
                 self._add(GivenOption("", text, "file"), hashes, is_constraint=is_constraint)

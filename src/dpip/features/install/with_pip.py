@@ -29,12 +29,12 @@ if TYPE_CHECKING:
 
 def run_pip(command: PipCommand, examined: ExaminedCommand | None) -> int:
     """Run pip, compile what it has installed, and return its exit code."""
-    words, environ = [*command.start, *command.arguments], command.environ
+    argv, environ = [*command.start, *command.arguments], command.environ
     if examined is None or examined.python.compiler is None or not _compiles_here(examined.options):
-        return run(*pip_process(words, environ))
+        return run(*pip_process(argv, environ))
     python = examined.python
     before = _records(python)
-    code = run(*pip_process([*words, "--no-compile"], environ))
+    code = run(*pip_process([*argv, "--no-compile"], environ))
     if code != 0:
         return code
     new = [

@@ -130,10 +130,10 @@ def _pythons() -> list[str]:
 def _facts_directory(argv: "Sequence[str]") -> str | None:
     """Return the cache directory of a command line; None if --cache-dir has no value."""
     directory = None
-    for at, word in enumerate(argv):
-        if word.startswith("--cache-dir="):
-            directory = word.partition("=")[2]
-        elif word == "--cache-dir":
+    for at, arg in enumerate(argv):
+        if arg.startswith("--cache-dir="):
+            directory = arg.partition("=")[2]
+        elif arg == "--cache-dir":
             directory = argv[at + 1] if at + 1 < len(argv) else None
     return os.path.expanduser(directory) if directory else default_directory()
 

@@ -229,7 +229,7 @@ def run(args: argparse.Namespace) -> int:
         command_cache.clear(str(directory))
     elif states is not None and _depends_on_texts_only(given):
         command_cache.store(
-            args.words, str(directory), output=args.output, quiet=args.quiet,
+            args.argv, str(directory), output=args.output, quiet=args.quiet,
             texts={str(path): text for path, text in given.files.texts.items()}, states=states,
             expires_at=float("inf") if options.offline else engine.indexes.fresh_until,
             warnings=warnings, body=body, summary=summary, kept_pins=bool(earlier.pins),

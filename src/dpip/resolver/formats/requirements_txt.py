@@ -364,7 +364,7 @@ def logical_lines(text: str) -> Iterator[tuple[int, str]]:
             yield start, joined
 
 
-def split_words(text: str) -> list[str]:
+def split_argv(text: str) -> list[str]:
     """Split options as a shell does. Raises ValueError.
 
     Args:
@@ -376,7 +376,7 @@ def split_words(text: str) -> list[str]:
 
 def _options(line: str) -> Iterator[tuple[str, str]]:
     """Yield options by their long names, each with its value. Raises BadLine and ValueError."""
-    tokens = iter(split_words(line))
+    tokens = iter(split_argv(line))
     for token in tokens:
         option, _, value = token.partition("=")
         if not token.startswith("--") and len(token) > 2:

@@ -109,12 +109,12 @@ def _keep_pages(loaded: Settings, archives: Archives, roots: list[CID]) -> None:
             KeptPages(databases.state, databases.catalog).save(archives.pinned_names(), filenames)
 
 
-def _vouch_for_single_files(loaded: Settings, words: list[str]) -> None:
+def _vouch_for_single_files(loaded: Settings, arguments: list[str]) -> None:
     """Let the files that are named one by one return to their page; see `node/deleted_files.py`."""
-    if words := [word for word in words if is_sha256(word) or release_of(word)]:
+    if arguments := [arg for arg in arguments if is_sha256(arg) or release_of(arg)]:
         with Databases(loaded.home) as databases:
-            for word in words:
-                hashes = {word} if is_sha256(word) else stored_hashes(databases.catalog, [word])
+            for arg in arguments:
+                hashes = {arg} if is_sha256(arg) else stored_hashes(databases.catalog, [arg])
                 # Of two files with one name, one is forged.
                 if len(hashes) == 1:
                     vouch_for(databases.catalog, hashes.pop())
@@ -142,7 +142,7 @@ def _list(archives: Archives, *, as_json: bool) -> None:
 def _roots(
     loaded: Settings, archives: Archives, what: str, command_table: CommandTable, *, fetch: bool
 ) -> list[CID]:
-    """Return the roots that a word names; with `fetch`, all that is below them is stored."""
+    """Return the roots that an argument names; with `fetch`, all that is below them is stored."""
     if is_sha256(what):
         archive = archives.add(what) if archives.files.find(what) else archives.find(what)
     else:
@@ -158,7 +158,7 @@ def _roots(
 
 
 def _is_address(what: str) -> bool:
-    """Return whether a word is an IPFS address. A bare domain would be a package."""
+    """Return whether an argument is an IPFS address. A bare domain would be a package."""
     with suppress(InvalidCid):
         return bool(CID.parse(re.split("[@/]", what)[0]))
     return what.startswith(("/ipfs/", "/ipns/", "ipfs://", "ipns://", "http://", "https://"))

@@ -21,8 +21,8 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
     return index
 
 
-def pins(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *words: str) -> dict[str, str]:
-    assert main(["resolve", "--index-url", index.url, *words]) == 0, capsys.readouterr().err
+def pins(index: FixtureIndex, capsys: pytest.CaptureFixture[str], *argv: str) -> dict[str, str]:
+    assert main(["resolve", "--index-url", index.url, *argv]) == 0, capsys.readouterr().err
     lines = [line.split()[0] for line in capsys.readouterr().out.splitlines() if "==" in line]
     return dict(line.split("==") for line in lines)
 
@@ -49,13 +49,13 @@ def test_requirements_from_scripts(
 ) -> None:
     block = '# /// script\n# requires-python = ">={}"\n# dependencies = ["app"]\n# ///\n'
     (tmp_path / "run.py").write_text(block.format("3.8"))
-    words = ("--requirements-from-script", "run.py")
+    argv = ("--requirements-from-script", "run.py")
     with index:
-        assert pins(index, capsys, *words) == {"app": "1.0", "lib": "1.5"}
+        assert pins(index, capsys, *argv) == {"app": "1.0", "lib": "1.5"}
         (tmp_path / "run.py").write_text(block.format("3.99"))
-        assert main(["resolve", "--index-url", index.url, *words]) == 2
+        assert main(["resolve", "--index-url", index.url, *argv]) == 2
         assert "run.py needs Python >=3.99" in capsys.readouterr().err
-        assert pins(index, capsys, *words, "--python-version", "3.99") == {
+        assert pins(index, capsys, *argv, "--python-version", "3.99") == {
             "app": "1.0",
             "lib": "1.5",
         }
@@ -69,8 +69,8 @@ def test_pre_releases_by_name(index: FixtureIndex, capsys: pytest.CaptureFixture
             "app": "1.0",
             "lib": "2.0b1",
         }
-        words = ["resolve", "--index-url", index.url, "lib>1.5", "--only-final", ":all:"]
-        assert main(words) == 1
+        argv = ["resolve", "--index-url", index.url, "lib>1.5", "--only-final", ":all:"]
+        assert main(argv) == 1
     said = capsys.readouterr().err
     assert "lib 2.0b1 is a pre-release (--only-final)" in said
     assert "hint: allow pre-releases of lib" in said
