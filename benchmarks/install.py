@@ -154,7 +154,7 @@ class Comparison:
                 runs["no node"].append(bench.run(part.ours, case))
                 continue
             with bench.node() as node:
-                # The time of a run depends on what came just before, so each gets the same pause.
+                # The time of a run depends on what came just before, so each gets the same delay.
                 bench.settle(node)
                 run_plain()
                 for state in part.states:

@@ -11,7 +11,7 @@ from dpip.base.timeouts import VARIABLE, Timeouts
 def expiring(**seconds: float) -> dict[str, Any]:
     """Return the variables for a node or a command in which only these time-outs can expire.
 
-    It also changes the pauses and ages that it names. `conftest.py` gives every test those without
+    It also changes the delays and ages that it names. `conftest.py` gives every test those without
     any name.
     """
     named = [f"{name}={value:f}" for name, value in seconds.items()]

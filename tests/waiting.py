@@ -18,17 +18,17 @@ PATIENCE = 110.0
 
 def until(condition: Callable[[], T | None], seconds: float = PATIENCE) -> T:
     """Call `condition` until it returns a true value, and return that."""
-    pauses = _pauses(seconds)
+    delays = _delays(seconds)
     while not (found := condition()):
-        time.sleep(next(pauses))
+        time.sleep(next(delays))
     return _checked(found)
 
 
 async def until_async(condition: Callable[[], T | None], seconds: float = PATIENCE) -> T:
     """The same in a coroutine, whose event loop goes on meanwhile."""
-    pauses = _pauses(seconds)
+    delays = _delays(seconds)
     while not (found := condition()):  # noqa: ASYNC110 - there is no event for it
-        await asyncio.sleep(next(pauses))
+        await asyncio.sleep(next(delays))
     return _checked(found)
 
 
@@ -37,10 +37,10 @@ def _checked(found: T) -> T:
     return found
 
 
-def _pauses(seconds: float) -> Iterator[float]:
-    """Yield pauses that grow: most conditions hold at once, and some are costly to check."""
-    deadline, pause = time.monotonic() + seconds, 0.002
+def _delays(seconds: float) -> Iterator[float]:
+    """Yield delays that grow: most conditions hold at once, and some are costly to check."""
+    deadline, delay = time.monotonic() + seconds, 0.002
     while time.monotonic() < deadline:
-        yield pause
-        pause = min(1.5 * pause, 0.1)
+        yield delay
+        delay = min(1.5 * delay, 0.1)
     raise AssertionError(f"the condition did not hold within {seconds:.0f} seconds")

@@ -32,7 +32,7 @@ def make(options: Options) -> NodeInterface:
     return node
 
 
-def run(node: NodeInterface, *, pause: float = 5.0) -> None:
+def run(node: NodeInterface, *, interval: float = 5.0) -> None:
     """Poll until interrupted."""
     # A queue, because an exception could interrupt the node in the middle of a write.
     signals: SimpleQueue[int] = SimpleQueue()
@@ -45,7 +45,7 @@ def run(node: NodeInterface, *, pause: float = 5.0) -> None:
                 node.processor.handle(event=event, source=KnowledgeSource.External)
             node.processor.flush_kobj_queue()
             with suppress(Empty):
-                signals.get(timeout=pause)
+                signals.get(timeout=interval)
                 return
     finally:
         node.stop()

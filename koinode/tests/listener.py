@@ -98,7 +98,7 @@ class FullPeer(raw.Peer):
         """Return the bodies received on a path."""
         return [json.loads(body) for at, body in self.listener.received if at.endswith(path)]
 
-    def silence(self, _: str) -> Answer:
+    def unresponsive(self, _: str) -> Answer:
         """Hold the connection open and say nothing."""
         self.listener.closing.wait(60)
         return None

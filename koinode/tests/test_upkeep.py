@@ -16,7 +16,7 @@ from koinode import (
     NodeInterface,
     RIDType,
 )
-from koinode.network.upkeep import LONGEST, RECHECK_PAUSE, RETRY_INTERVAL
+from koinode.network.upkeep import LONGEST, RECHECK_DELAY, RETRY_INTERVAL
 from koinode.protocol.edge import EdgeStatus
 from koinode.testing import Ring
 
@@ -60,7 +60,7 @@ def test_change_of_a_forwarded_object_arrives(tmp_path: Path, *, forgets: bool) 
             write(ring, ring[-1], 2)
         ring.settle()
         for _ in range(2):  # it is asked for at the first, and waited for until the second
-            ring.advance(RECHECK_PAUSE)
+            ring.advance(RECHECK_DELAY)
             ring.settle()
         assert held(ring) == [None if forgets else {"version": 2}] * 4
 
@@ -105,7 +105,7 @@ def test_a_provider_that_could_not_be_read_is_read_later(tmp_path: Path) -> None
         assert held(ring)[1] == {"version": 1}
 
 
-def test_message_from_a_provider_ends_the_retry_pause(
+def test_message_from_a_provider_ends_the_backoff(
     tmp_path: Path,
 ) -> None:
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
@@ -140,7 +140,7 @@ def test_journal_interval_grows(tmp_path: Path) -> None:
         assert sum(counts[10:]) <= 2 * 2 * 2, "two nodes, ten minutes"
 
 
-def silent(node: NodeInterface) -> list[KoiNetNode]:
+def unresponsive(node: NodeInterface) -> list[KoiNetNode]:
     providers = node.graph.get_neighbors("in", EdgeStatus.APPROVED)
     return [rid for rid, _ in node.graph.profiles() if rid not in {*providers, node.identity.rid}]
 
@@ -151,12 +151,12 @@ def test_a_subscription_that_was_lost_is_made_again(tmp_path: Path, loser: int) 
         one, other = ring[1], ring[2]
         edge = one.graph.edge_between(other.identity.rid, one.identity.rid)
         assert edge is not None
-        assert not silent(one)
+        assert not unresponsive(one)
         ring[loser].processor.handle(rid=edge, event_type=EventType.FORGET)
         ring.settle(rounds=3)
-        assert silent(one) == [other.identity.rid]
+        assert unresponsive(one) == [other.identity.rid]
         _wait(ring)
-        assert not silent(one)
+        assert not unresponsive(one)
         assert one.identity.rid in other.graph.get_neighbors("out", EdgeStatus.APPROVED)
 
 
@@ -172,9 +172,9 @@ def test_a_proposal_that_was_not_answered_is_made_again(tmp_path: Path) -> None:
         contents = {**proposal.contents, "status": "PROPOSED"}
         one.cache.write(Bundle.generate(edge, contents, now=proposal.manifest.timestamp))
         one.graph.generate()
-        assert silent(one) == [other.identity.rid]
+        assert unresponsive(one) == [other.identity.rid]
         _wait(ring)
-        assert not silent(one)
+        assert not unresponsive(one)
 
 
 def _wait(ring: Ring) -> None:
@@ -212,7 +212,7 @@ def test_forget_that_overtakes_its_object_is_applied(tmp_path: Path) -> None:
         )
         late.processor.flush_kobj_queue()
         assert late.cache.read(RID_1) is not None
-        ring.advance(RECHECK_PAUSE)
+        ring.advance(RECHECK_DELAY)
         late.network.runner.run_pending()  # it asks, and the relay has not heard of the end yet
         gone = Event.from_manifest(EventType.FORGET, note.manifest)
         relay.processor.handle(

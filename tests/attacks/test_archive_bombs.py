@@ -26,7 +26,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, sdist
 pytestmark = pytest.mark.process
 
 MIB = 2**20
-SILENCE = 2.0
+MAX_RESPONSE_TIME = 2.0
 """Seconds that the node may work without answering /healthz."""
 GROWTH = 300 * MIB
 """Bytes that the node and its children may grow by."""
@@ -240,7 +240,7 @@ def test_reading_the_metadata_of_a_bomb_does_not_stall_the_node(
     request = urllib.request.Request(url, headers={"User-Agent": "poetry/2"})
     with Watch(running) as watch, urllib.request.urlopen(request, timeout=60) as answer:
         assert json.load(answer)["info"]["version"] == "1.0"
-    assert watch.slowest < SILENCE
+    assert watch.slowest < MAX_RESPONSE_TIME
     assert watch.growth < GROWTH
 
 
@@ -249,7 +249,7 @@ def test_reading_the_metadata_of_a_bomb_does_not_stall_the_node(
 def test_an_uploaded_bomb(kind: str, running: NodeProcess, token: str) -> None:
     with Watch(running) as watch:
         assert upload(running, token, bomb(kind)) >= 400
-    assert watch.slowest < SILENCE
+    assert watch.slowest < MAX_RESPONSE_TIME
     assert watch.growth < GROWTH
 
 

@@ -75,7 +75,7 @@ def test_the_relay_answers_alike_for_private_and_unknown_names(tmp_path: Path, m
     with Host() as upstream, Host() as listed:
         options = ["--index-url", upstream.url, *["--offline"] * (manner == "offline")]
         environ = {"DPIP_PRIVATE_READERS": "192.0.2.0/24", "DPIP_PUBLIC_HOSTS": listed.origin}
-        # Otherwise a pause or a cached 404 could end between the two requests of a pair.
+        # Otherwise a back-off or a cached 404 could end between the two requests of a pair.
         environ |= expiring(page_retry=0, confirmed_page=0)
         with node(tmp_path, *options, port=0, **environ) as running:
             assert upload(running, token(running), wheel(PRIVATE, "1.0"))[0] == 200

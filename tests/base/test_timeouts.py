@@ -24,7 +24,7 @@ def test_later_entries_replace_earlier_ones() -> None:
     assert loaded("all=7, probe=0.5") == loaded("all=7")._replace(probe=0.5)
 
 
-def test_all_changes_the_limits_but_no_pause() -> None:
+def test_all_changes_the_limits_but_no_delay() -> None:
     changed = loaded("all=7")
     assert (changed.hash_check, changed.probe, changed.build_cleanup) == (7, 7, 7)
     assert changed.page_retry == Timeouts().page_retry

@@ -44,11 +44,11 @@ def test_page_is_requested_when_it_expires(
 
 def test_upstream_is_not_asked_directly_after_a_failure() -> None:
     failed = dataclasses.replace(STORED, failures=1, failed_at=2000)
-    assert decide(RECENT, failed, 2001, POLICY) is FreshnessDecision.PAUSE
+    assert decide(RECENT, failed, 2001, POLICY) is FreshnessDecision.BACK_OFF
     assert decide(RECENT, failed, 2002, POLICY) is FreshnessDecision.ASK
     assert (
         decide(RECENT, PageState(failures=1, failed_at=2000), 2001, POLICY)
-        is FreshnessDecision.PAUSE
+        is FreshnessDecision.BACK_OFF
     )
 
 

@@ -35,7 +35,7 @@ def test_a_host_that_is_back_is_used_at_once() -> None:
         asyncio.run(ask(host()))
 
 
-def test_a_silent_host_is_waited_for_only_once() -> None:
+def test_an_unresponsive_host_is_waited_for_only_once() -> None:
     async def ask(health: outages.HostHealth) -> None:
         answers = asyncio.Queue[bool]()
         answers.put_nowait(False)

@@ -452,8 +452,8 @@ def play(soak: Soak, faults: Faults, seconds: float) -> None:
             if soak.age < seconds * 2 / 3 or kind not in ENDING:
                 faults.kinds[kind]()
                 soak.events[kind] += 1
-            pause, kind = next(plan)
-            due = soak.age + pause
+            delay, kind = next(plan)
+            due = soak.age + delay
         if soak.age >= 5 * (number - 79):
             soak.release(number)
             soak.index.requests.clear()

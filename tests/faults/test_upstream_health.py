@@ -17,7 +17,7 @@ from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
-from dpip.cache.configured import LONGEST_PAUSE
+from dpip.cache.configured import LONGEST_BACKOFF
 
 pytestmark = pytest.mark.process
 PROMPT = expiring(upstream_check=0.01, page_retry=0)
@@ -50,7 +50,7 @@ def answering(port: int) -> Iterator[None]:
 
 
 def test_upstream_outage_and_recovery(tmp_path: Path) -> None:
-    assert LONGEST_PAUSE < 10, "seconds until a node notices that upstream is back"
+    assert LONGEST_BACKOFF < 10, "seconds until a node notices that upstream is back"
     port = free_port()
     with node(tmp_path, "--index-url", f"http://127.0.0.1:{port}/simple/", **PROMPT) as running:
         assert parts(running) == []
@@ -72,11 +72,11 @@ def errors(switches: Switches) -> None:
     switches.status = 503
 
 
-def silence(switches: Switches) -> None:
+def unresponsive(switches: Switches) -> None:
     switches.delay = 3600
 
 
-@pytest.mark.parametrize("trouble", [errors, silence])
+@pytest.mark.parametrize("trouble", [errors, unresponsive])
 def test_an_upstream_that_answers_nothing_useful(
     tmp_path: Path, trouble: Callable[[Switches], None]
 ) -> None:

@@ -136,10 +136,10 @@ def test_unreachable_daemon_raises_unavailable() -> None:
 
 def test_timeout() -> None:
     with (
-        socket.create_server(("127.0.0.1", 0)) as silent,
+        socket.create_server(("127.0.0.1", 0)) as unresponsive,
         pytest.raises(Unavailable, match="timeout"),
     ):
-        RpcClient(f"http://127.0.0.1:{silent.getsockname()[1]}", timeout=0.2).call("version")
+        RpcClient(f"http://127.0.0.1:{unresponsive.getsockname()[1]}", timeout=0.2).call("version")
 
 
 @pytest.mark.parametrize("url", ["", "127.0.0.1:5001", "ftp://x", "http://"])

@@ -19,7 +19,7 @@ from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import LOOPBACK, Certificates, Network
 from tests.waiting import until
 
-from dpip.base.http.credentials import RENEWAL_PAUSE, RenewedLogin, basic
+from dpip.base.http.credentials import RENEWAL_INTERVAL, RenewedLogin, basic
 
 LAMP, BULB = Wheel("lamp", "1.0", "company"), Wheel("bulb", "1.0", "company")
 KEYRING = """
@@ -78,7 +78,7 @@ def test_the_keyring_is_asked_again_but_not_for_each_refusal(
     monkeypatch.setattr("dpip.base.http.credentials.time", clock)
     login = RenewedLogin(url, lambda: url, lambda: None)
     assert login.ask_keyring(url) == login.ask_keyring(url) == basic("me", "1")
-    now[0] += RENEWAL_PAUSE
+    now[0] += RENEWAL_INTERVAL
     assert login.ask_keyring(url) == login.find(url) == basic("me", "2")
     login.read_again()
     assert login.find(url) == basic("me", "")

@@ -128,7 +128,7 @@ def test_a_release_made_a_moment_ago_installs(
                 age_page(running)
 
 
-def test_a_slow_upstream_is_no_outage_but_a_silent_one_is(
+def test_a_slow_upstream_is_no_outage_but_an_unresponsive_one_is(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
     assert Timeouts().slow_page < Timeouts().stored_page < 15, "pip waits for 15 seconds"
@@ -152,7 +152,7 @@ def test_a_slow_upstream_is_no_outage_but_a_silent_one_is(
         assert index.count("/simple/demo/") == 1, "nobody waits while nothing is answered"
 
 
-@pytest.mark.parametrize("outage", ["offline", "refused", "silent"])
+@pytest.mark.parametrize("outage", ["offline", "refused", "unresponsive"])
 def test_an_outage_page_lists_what_can_be_served(
     tmp_path: Path, index: FixtureIndex, outage: str
 ) -> None:
@@ -165,9 +165,9 @@ def test_an_outage_page_lists_what_can_be_served(
         store(running, built)
     if outage == "refused":
         index.stop()
-    index.switches.delay = 3600 if outage == "silent" else 0
+    index.switches.delay = 3600 if outage == "unresponsive" else 0
     flags = ["--offline"] if outage == "offline" else ["--index-url", index.url]
-    environ = expiring(stored_page=0.1) if outage == "silent" else {}
+    environ = expiring(stored_page=0.1) if outage == "unresponsive" else {}
     with node(tmp_path, *flags, DPIP_PAGE_MAX_AGE="0", **environ) as running:
         known = {**REFRESH, "If-None-Match": headers["etag"]}
         page, headers = ask(f"{running.simple}demo/", known)

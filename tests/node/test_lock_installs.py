@@ -56,13 +56,13 @@ class IndexClient:
     def running(
         self,
         start: Callable[..., AbstractContextManager[AnyNode]] = node,
-        pauses: Mapping[str, str] = NO_PAUSE,
+        delays: Mapping[str, str] = NO_PAUSE,
     ) -> Iterator[World]:
         environ = {
             "SSL_CERT_FILE": str(self.network.certificates.bundle),
             **dict.fromkeys(("HTTPS_PROXY", "https_proxy"), self.network.address),
         }
-        with start(self.folder / "dpip-home", "--index-url", INDEX, **environ, **pauses) as running:
+        with start(self.folder / "dpip-home", "--index-url", INDEX, **environ, **delays) as running:
             yield World(self.network, running, self.folder, self.index)
 
     def catalog(self) -> contextlib.closing[Catalog]:

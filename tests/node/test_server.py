@@ -203,7 +203,7 @@ def test_an_error_is_the_reason_phrase() -> None:
     assert response.startswith(b"HTTP/1.1 400 lamp is blocked: malware\r\n")
 
 
-def test_slow_and_silent_clients_are_cut_off() -> None:
+def test_slow_and_unresponsive_clients_are_cut_off() -> None:
     async def main() -> None:
         async with running(hello, Limits(head_time=0.1)) as port:
             assert await talk(port, b"") == b""

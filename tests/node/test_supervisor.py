@@ -7,7 +7,13 @@ from collections.abc import Awaitable, Callable
 import pytest
 from tests.waiting import until_async
 
-from dpip.node.supervisor import LONGEST_PAUSE, Failure, Supervisor, aligned_pause, restart_pause
+from dpip.node.supervisor import (
+    LONGEST_BACKOFF,
+    Failure,
+    Supervisor,
+    aligned_delay,
+    restart_backoff,
+)
 
 
 def run(test: Callable[[Supervisor], Awaitable[None]]) -> None:
@@ -22,10 +28,10 @@ def run(test: Callable[[Supervisor], Awaitable[None]]) -> None:
 
 
 def test_retry_delays_grow_up_to_a_limit() -> None:
-    pauses = [restart_pause(failures) for failures in range(1, 40)]
-    assert pauses == sorted(pauses)
-    assert pauses[0] < pauses[1]
-    assert pauses[-1] == LONGEST_PAUSE
+    delays = [restart_backoff(failures) for failures in range(1, 40)]
+    assert delays == sorted(delays)
+    assert delays[0] < delays[1]
+    assert delays[-1] == LONGEST_BACKOFF
 
 
 def test_a_task_that_fails_starts_again_and_ends_no_other(caplog: pytest.LogCaptureFixture) -> None:
@@ -43,7 +49,7 @@ def test_a_task_that_fails_starts_again_and_ends_no_other(caplog: pytest.LogCapt
             nonlocal rounds
             rounds += 1
 
-        tasks.start("unlucky", fails, longest_pause=0.001)
+        tasks.start("unlucky", fails, longest_backoff=0.001)
         tasks.start("steady", works, every=0.001)
         await healed.wait()
         before = rounds
@@ -66,7 +72,7 @@ def test_a_failing_task_is_reported_until_it_works() -> None:
                 # Not a cancellation of this task.
                 raise asyncio.CancelledError
 
-        tasks.start("peers", waits_for_somebody_who_gives_up, every=0.001, longest_pause=0.001)
+        tasks.start("peers", waits_for_somebody_who_gives_up, every=0.001, longest_backoff=0.001)
         await failed.wait()
         await until_async(lambda: tasks.failing)
         assert tasks.failing["peers"].message == "CancelledError"
@@ -110,5 +116,5 @@ def test_tasks_that_belong_together_end_together() -> None:
 
 
 def test_slow_tasks_wake_up_together() -> None:
-    assert {now + aligned_pause(2.0, now) for now in (9.75, 10.0, 10.25)} == {12.0}
-    assert aligned_pause(0.25, 10.1) == 0.25
+    assert {now + aligned_delay(2.0, now) for now in (9.75, 10.0, 10.25)} == {12.0}
+    assert aligned_delay(0.25, 10.1) == 0.25

@@ -213,7 +213,7 @@ def test_a_page_with_an_older_serial_does_not_bring_a_yanked_release_back(world:
         assert world.page(way=WAYS["simple"]).installable == ["1.0"]
     world.index.switches.serial = 11
     if world.way.through_proxy and world.way.role != "mirror":
-        # Other clients get the stored page until the pause after the failure is over.
+        # Other clients get the stored page until the back-off after the failure is over.
         assert world.page().installable == ["1.0", "2.0"]
 
 

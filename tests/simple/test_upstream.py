@@ -123,7 +123,7 @@ def test_invalid_pages_are_rejected(index: FixtureIndex) -> None:
         ask(index, lambda upstream: upstream.project("demo"))
 
 
-def test_an_upstream_that_is_down_or_silent_is_unavailable() -> None:
+def test_an_upstream_that_is_down_or_unresponsive_is_unavailable() -> None:
     async def question(port: int) -> None:
         upstream = IndexClient(f"http://127.0.0.1:{port}/simple/", timeout=0.1)
         try:
@@ -132,10 +132,10 @@ def test_an_upstream_that_is_down_or_silent_is_unavailable() -> None:
             await upstream.aclose()
 
     with (
-        socket.create_server(("127.0.0.1", 0)) as silent,
+        socket.create_server(("127.0.0.1", 0)) as unresponsive,
         pytest.raises(UpstreamUnavailable, match="in time"),
     ):
-        asyncio.run(question(silent.getsockname()[1]))
+        asyncio.run(question(unresponsive.getsockname()[1]))
     with pytest.raises(UpstreamUnavailable):
         asyncio.run(question(free_port()))
 

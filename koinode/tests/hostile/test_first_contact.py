@@ -29,14 +29,14 @@ def test_first_contact_is_retried_until_it_is_up(tmp_path: Path) -> None:
             eventually(lambda: node.rid in coordinator.rids(), "they meet", 60)
 
 
-@pytest.mark.parametrize("fault", ["refuses", "garbage", "silent", "hangs-up"])
+@pytest.mark.parametrize("fault", ["refuses", "garbage", "unresponsive", "hangs-up"])
 def test_faulty_first_contact_does_not_stop_the_node(tmp_path: Path, fault: str) -> None:
     refusal = raw.compact({"type": "error_response", "error": "invalid_signature"})
     with FullPeer(name="rude") as faulty:
         faults = {
             "refuses": lambda _: (400, refusal),
             "garbage": lambda _: (200, b"\x00{{"),
-            "silent": faulty.silence,
+            "unresponsive": faulty.unresponsive,
             "hangs-up": lambda _: None,
         }
         faulty.misbehave = faults[fault]
@@ -46,7 +46,7 @@ def test_faulty_first_contact_does_not_stop_the_node(tmp_path: Path, fault: str)
             peer = subject.meet()
             subject.send_events(peer, raw.event("NEW", "orn:test.note:1", {"v": 1}))
             subject.settles(peer, "orn:test.note:1", {"v": 1})
-            if fault in {"silent", "garbage"}:
+            if fault in {"unresponsive", "garbage"}:
                 return  # nothing tells a garbled 200 from a plain one: it counts as heard
             before = len(faulty.listener.received)
             eventually(lambda: len(faulty.listener.received) > before, "it tries again", 40)

@@ -55,7 +55,7 @@ def slowly(_: str) -> Answer | str:
 
 
 MOODS: dict[str, Callable[[FullPeer], Callable[[str], Answer | str]]] = {
-    "silent": lambda peer: peer.silence,
+    "unresponsive": lambda peer: peer.unresponsive,
     "hangs-up": lambda _: lambda _: None,
     "error": lambda _: lambda _: (500, b"oh no"),
     "garbage": lambda _: lambda _: (200, b"\x00\xff{{{"),
@@ -164,7 +164,7 @@ def test_objects_that_a_provider_never_delivers_take_limited_memory(
         address = node.identity.profile.base_url, str(node.identity.rid)
         peer.broadcast(*address, peer.introduction())
         until(lambda: node.cache.exists(RID.from_string(peer.rid)))
-        peer.misbehave = peer.silence
+        peer.misbehave = peer.unresponsive
         promised = [raw.event("NEW", f"orn:test.promise:{number}") for number in range(50)]
         peer.broadcast(*address, [*promised, raw.event("NEW", "orn:test.note:1", {})])
         until(lambda: node.cache.exists(RID.from_string("orn:test.note:1")))

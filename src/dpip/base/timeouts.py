@@ -1,7 +1,7 @@
 """How long dpip waits for others, as one value: `Settings.timeouts`.
 
 Most are limits that a slow machine can reach although nothing is wrong, and whose expiry changes a
-result. The last ones are pauses and ages, which run to their end on any machine. They are here only
+result. The last ones are delays and ages, which run to their end on any machine. They are here only
 if a test of a whole node has to change them; the others are constants beside their code.
 
 They are no settings, because many depend on each other and on how long installers wait. Tests
@@ -16,7 +16,7 @@ from typing import Annotated, NamedTuple
 from dpip.base.errors import UsageError
 
 VARIABLE = "DPIP_TIMEOUTS"
-Pause = Annotated[float, "pause"]
+Delay = Annotated[float, "delay"]
 """Seconds that pass in any case, unlike those of a limit."""
 
 
@@ -88,6 +88,7 @@ class Timeouts(NamedTuple):
     """For data from the team's node. Then it counts as unreachable."""
     team_rules: float = 8.0
     """For the team's current rules. Then a request is answered by the stored ones."""
+    # "Silence" means an unresponsive node. The name stays, because it is a key of DPIP_TIMEOUTS.
     team_rules_after_silence: float = 1.0
     """The same after a question took too long: away from the office, packets are often dropped."""
     team_page: float = 8.0
@@ -131,50 +132,50 @@ class Timeouts(NamedTuple):
     build_cleanup: float = 0.5
     """For the directories of builds to be removed at the end of a run. Then they are left."""
 
-    # Pauses and ages
-    page_retry: Pause = 1.0
+    # Delays and ages
+    page_retry: Delay = 1.0
     """Between a failure to get a page and the next request for it. Installers retry five times."""
-    index_retry: Pause = 0.2
-    """Before a node's second attempt of a request to an index. Further pauses are multiples."""
-    transport_retry: Pause = 0.25
+    index_retry: Delay = 0.2
+    """Before a node's second attempt of a request to an index. Further delays are multiples."""
+    transport_retry: Delay = 0.25
     """The same for a request of a command, or to a gateway."""
-    upstream_check: Pause = 1.0
+    upstream_check: Delay = 1.0
     """Before the first check whether a failing upstream is back."""
-    preview_byte: Pause = 0.5
+    preview_byte: Delay = 0.5
     """Between two bytes of a preview."""
-    quiet_tools: Pause = 0.5
+    quiet_tools: Delay = 0.5
     """Without a request, until postponed pages are fetched and stored. A tool still needs the
     processors for a while after its last download."""
-    quiet_downloads: Pause = 0.04
+    quiet_downloads: Delay = 0.04
     """Without a download, until the files that a command has got are stored. It waits for that at
     its end, so this must be shorter than the time that a tool takes to install them."""
-    postponed_file: Pause = 2.0
+    postponed_file: Delay = 2.0
     """Until these files are stored in any case."""
-    postponed_page: Pause = 10.0
+    postponed_page: Delay = 10.0
     """Until postponed pages are stored in any case."""
-    quiet_guard: Pause = 1.0
+    quiet_guard: Delay = 1.0
     """Without a request, until the guard looks for alarms."""
-    store_round: Pause = 300.0
+    store_round: Delay = 300.0
     """Between rounds of maintenance above the size limit: a busy node is never quiet, and files
     that were too recent to delete have aged."""
-    confirmed_page: Pause = 2.0
+    confirmed_page: Delay = 2.0
     """For which an index's response is shared by clients that ask for a confirmed page."""
-    served_page: Pause = 300.0
+    served_page: Delay = 300.0
     """After which a page is requested again because one of its files was served."""
-    available_files: Pause = 2.0
+    available_files: Delay = 2.0
     """For which the list of files that can be had in an outage is reused: more may arrive."""
-    file_decision: Pause = 0.5
+    file_decision: Delay = 0.5
     """For which the guard's decision about a file is reused, unless a rule changes."""
 
     @classmethod
     def from_environment(cls, environ: Mapping[str, str] = os.environ) -> "Timeouts":
         """Return the defaults, changed by a variable such as `all=3600,peer_response=0.1`.
 
-        Later entries replace earlier ones. `all` leaves out the pauses and ages, because a node
+        Later entries replace earlier ones. `all` leaves out the delays and ages, because a node
         would wait for their end. Raises UsageError.
         """
         names = cls._fields
-        limits = [name for name, kind in cls.__annotations__.items() if kind is not Pause]
+        limits = [name for name, kind in cls.__annotations__.items() if kind is not Delay]
         changed: dict[str, float] = {}
         for entry in filter(None, environ.get(VARIABLE, "").split(",")):
             name, _, text = entry.strip().partition("=")

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
-LONGEST_PAUSE = 4.0
+LONGEST_BACKOFF = 4.0
 """Maximum seconds between requests to an upstream that is down."""
 
 
@@ -236,7 +236,7 @@ class ConfiguredIndex:
             failures = 0
             while health.failure is not None:
                 failures += 1
-                delay = backoff(failures, first=first, longest=max(first, LONGEST_PAUSE))
+                delay = backoff(failures, first=first, longest=max(first, LONGEST_BACKOFF))
                 await asyncio.sleep(delay)
                 if await self._is_answered(*self._last_failed):
                     health.note_answer()
@@ -313,7 +313,7 @@ class ConfiguredIndex:
             transport=transport,
             max_page_size=self._settings.page_size_limit,
             own_pages_only=self._is_route,
-            retry_pause=self._settings.timeouts.index_retry,
+            retry_delay=self._settings.timeouts.index_retry,
         )
         await upstream.prepare()
         return upstream

@@ -2,13 +2,13 @@
 
 Requests for pages and downloads of files are noted here, and these follow:
 
-    answering   it has answered a moment ago, so a page that it lets caches keep may be reused
-    doubted     a check of the network has failed; pages are confirmed before use
-    failing     the last request got an error or no response; the same, and the status says so
-    down        that was no response at all; stored files are sent without asking it again
-    silent      somebody has waited for it in vain; for a while, nobody waits who has a fallback
-    slow        it has answered nothing during a wait; as silent, but tools go on waiting
-    lost        it has been down for some seconds; clients are told that retries will not help
+    answering     it has answered a moment ago, so a page that it lets caches keep may be reused
+    doubted       a check of the network has failed; pages are confirmed before use
+    failing       the last request got an error or no response; the same, and the status says so
+    down          that was no response at all; stored files are sent without asking it again
+    unresponsive  somebody has waited for it in vain; for a while, nobody with a fallback waits
+    slow          it has answered nothing during a wait; as unresponsive, but tools go on waiting
+    lost          it has been down for some seconds; clients are told that retries will not help
 
 A slow host is not down. A tool that would wait for it without dpip also waits with dpip, for as
 long as the host accepts connections.
@@ -38,11 +38,11 @@ if TYPE_CHECKING:
 
 RECENTLY = 5.0
 """Seconds for which a host that has answered counts as answering, and one that has not as down."""
-SILENCE = 10.0
+UNRESPONSIVE_FOR = 10.0
 """Seconds for which nobody waits for a host after somebody has done so in vain."""
 SAME_OUTAGE = 20.0
-"""Seconds between two failures that belong to one outage. Tools pause less between retries."""
-LOOK_PAUSE = 30.0
+"""Seconds between two failures that belong to one outage. Tools wait less between retries."""
+LOOK_INTERVAL = 30.0
 """Seconds between two tries to connect to an optional host that leaves them unanswered."""
 
 
@@ -67,7 +67,7 @@ class HostHealth:
         """Returns whether the node is meant to work without the host."""
         self._answered_at = self._failed_at = -inf
         self._down_since: float | None = None
-        self._silent_until = self._slow_until = -inf
+        self._unresponsive_until = self._slow_until = -inf
         self._connecting: asyncio.Task[bool] | None = None
         self._looking: asyncio.Task[None] | None = None
         self._looked_at = self._next_look = -inf
@@ -92,12 +92,14 @@ class HostHealth:
         """Return whether the host had been down for longer than a brief outage at some time."""
         return self._down_since is not None and at - self._down_since > self._timeouts.outage
 
-    def is_silent(self, *, patient: bool) -> bool:
+    def is_unresponsive(self, *, patient: bool) -> bool:
         """Return whether a client with a fallback should not wait for the host.
 
         A `patient` client also waits for a host that is only too slow for the others.
         """
-        until = self._silent_until if patient else max(self._silent_until, self._slow_until)
+        until = (
+            self._unresponsive_until if patient else max(self._unresponsive_until, self._slow_until)
+        )
         return time.monotonic() < until
 
     @contextlib.contextmanager
@@ -121,25 +123,25 @@ class HostHealth:
     def note_answer(self) -> None:
         """Note that the host has answered."""
         self._answered_at, self.failure, self._down_since = time.monotonic(), None, None
-        self._silent_until = self._slow_until = -inf
+        self._unresponsive_until = self._slow_until = -inf
         self.is_doubted = False
 
     def note_failure(self, error: UpstreamUnavailable, began: float) -> None:
         """Note that a request has failed which was sent at the time `began`."""
         now = time.monotonic()
-        is_after_pause = not self.is_watched and began - self._failed_at > SAME_OUTAGE
+        is_after_gap = not self.is_watched and began - self._failed_at > SAME_OUTAGE
         if not isinstance(error, NoResponse):
             # A 503 comes from a host that is failing, but not down.
             self._down_since = None
-        elif self._down_since is None or is_after_pause:
+        elif self._down_since is None or is_after_gap:
             # If nobody has asked since a failure an hour ago, the host may have been up meanwhile.
             self._down_since = began
         self.failure, self._failed_at, self._answered_at = error, now, -inf
         self.has_failed.set()
 
-    def note_silence(self) -> None:
+    def note_unresponsive(self) -> None:
         """Note that a page was waited for in vain, so that the next ones need not wait as long."""
-        self._silent_until = time.monotonic() + SILENCE
+        self._unresponsive_until = time.monotonic() + UNRESPONSIVE_FOR
 
     async def wait_for(self, request: asyncio.Task[Any], seconds: float | None) -> None:
         """Wait for a request for a page of which a copy is stored. It goes on after the wait.
@@ -154,7 +156,7 @@ class HostHealth:
         if seconds is not None:
             has_answered_others = self._answered_at >= began
             if not has_answered_others:
-                self._slow_until = time.monotonic() + SILENCE
+                self._slow_until = time.monotonic() + UNRESPONSIVE_FOR
             return
         if self.is_answering or await self.accepts_connections():
             # The host is only slow, like a company's proxy index that fetches the page first.
@@ -162,7 +164,7 @@ class HostHealth:
         elif not request.done():
             # Packets vanish, as after a VPN has dropped: no error would come before the time-out.
             self.note_failure(NoResponse("the host does not respond", retry_after=0), began)
-            self.note_silence()
+            self.note_unresponsive()
 
     async def fail_if_absent(self) -> None:
         """Raise NoResponse if the host is optional, and accepts no connections."""
@@ -173,9 +175,9 @@ class HostHealth:
 
         async def look() -> None:
             self.is_doubted = not await self.accepts_connections()
-            # A name server that is silent holds a thread for each look, far beyond its end.
+            # A name server that is unresponsive holds a thread for each look, far beyond its end.
             was_slow = time.monotonic() - now > brief
-            self._next_look = now + LOOK_PAUSE if was_slow else -inf
+            self._next_look = now + LOOK_INTERVAL if was_slow else -inf
 
         is_due = not self.is_doubted or now >= self._next_look
         if self._looking is None or (self._looking.done() and is_due):

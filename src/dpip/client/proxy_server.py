@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from dpip.ipc.certificates import ProxyCertificates
 
 MAX_CONNECTIONS = 512
-ACCEPT_PAUSE = 0.05
+ACCEPT_RETRY_DELAY = 0.05
 """Seconds after a connection could not be accepted, as for lack of file descriptors."""
 
 
@@ -55,7 +55,7 @@ class ProxyServer:
             except (OSError, RuntimeError):
                 # No descriptor or no thread is left. That may pass, so the proxy goes on.
                 self._free_slots.release()
-                self._proxy.closed.wait(ACCEPT_PAUSE)
+                self._proxy.closed.wait(ACCEPT_RETRY_DELAY)
 
     def _take_slot(self) -> bool:
         """Wait for room for a connection. Clients without the password cannot keep it."""

@@ -51,12 +51,12 @@ class RunningNode(NamedTuple):
         return self.code_state == code_state() or self.code_digest == code_digest()
 
 
-def attempts(seconds: float, pause: float) -> Iterator[None]:
-    """Yield at once, and again after each pause, until the seconds have passed."""
+def attempts(seconds: float, interval: float) -> Iterator[None]:
+    """Yield at once, and again after each interval, until the seconds have passed."""
     deadline = time.monotonic() + seconds
     yield
     while time.monotonic() <= deadline:
-        time.sleep(pause)
+        time.sleep(interval)
         yield
 
 

@@ -70,7 +70,7 @@ class Node:
             "store maintenance",
             self.core.maintenance.run_if_due,
             every=MAINTENANCE_INTERVAL,
-            longest_pause=60.0,
+            longest_backoff=60.0,
         )
         start("check of the home", self.core.losses.run_round, every=HOME_CHECK_INTERVAL)
         start("usage records", self._save_uses, every=SAVE_INTERVAL)

@@ -1,6 +1,6 @@
 """Supervisor for background tasks: each one runs, fails and restarts on its own.
 
-A task that raises anything is logged under its name and started again after a pause that grows
+A task that raises anything is logged under its name and started again after a back-off that grows
 with each failure in a row. `failing` is what readiness and the metrics report.
 """
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     Work = Callable[[], Awaitable[object]]
 
 log = logging.getLogger(__name__)
-FIRST_PAUSE = 0.5
-LONGEST_PAUSE = 10.0
+FIRST_BACKOFF = 0.5
+LONGEST_BACKOFF = 10.0
 START_DELAY = 1.0
 """Seconds before periodic tasks start, so that a new node can answer requests first."""
 SETTLED = 2.0
@@ -33,13 +33,13 @@ SETTLED_ROUND = 15.0
 """The same for a periodic task during its round."""
 
 
-def restart_pause(failures: int, longest: float = LONGEST_PAUSE) -> float:
+def restart_backoff(failures: int, longest: float = LONGEST_BACKOFF) -> float:
     """Return the seconds to wait after that many failures in a row."""
-    return backoff(failures, first=FIRST_PAUSE, longest=longest)
+    return backoff(failures, first=FIRST_BACKOFF, longest=longest)
 
 
-def aligned_pause(seconds: float, now: float) -> float:
-    """Round a long pause so that it ends at a full second.
+def aligned_delay(seconds: float, now: float) -> float:
+    """Round a long delay so that it ends at a full second.
 
     Waking up costs an idle node more than its tasks do, so they all wake up together.
     """
@@ -57,11 +57,11 @@ class Failure:
 class Task:
     """One supervised task and its state."""
 
-    def __init__(self, name: str, work: Work, every: float | None, longest_pause: float) -> None:
+    def __init__(self, name: str, work: Work, every: float | None, longest_backoff: float) -> None:
         self.name = name
         self._work = work
         self._every = every
-        self._longest_pause = longest_pause
+        self._longest_backoff = longest_backoff
         self._failures = 0
         self._running_since: float | None = None
         self._failure: Failure | None = None
@@ -87,17 +87,17 @@ class Task:
                 if isinstance(error, asyncio.CancelledError) and current and current.cancelling():
                     raise
                 self._failed(error, began)
-                pause = restart_pause(self._failures, self._longest_pause)
+                delay = restart_backoff(self._failures, self._longest_backoff)
             else:
                 self._failure, self._failures = None, 0
                 if self._every is None:
                     return
-                pause = aligned_pause(self._every, time.monotonic())
-            await asyncio.sleep(pause)
+                delay = aligned_delay(self._every, time.monotonic())
+            await asyncio.sleep(delay)
 
     def _failed(self, error: BaseException, began: float) -> None:
         lasted = time.monotonic() - began
-        self._failures = 1 if lasted > self._longest_pause else self._failures + 1
+        self._failures = 1 if lasted > self._longest_backoff else self._failures + 1
         # An exception keeps objects of its traceback alive, such as open files.
         self._failure = Failure(str(error) or type(error).__name__, getattr(error, "hint", ""))
         self._running_since = None
@@ -140,10 +140,10 @@ class Supervisor:
         work: Work,
         *,
         every: float | None = None,
-        longest_pause: float = LONGEST_PAUSE,
+        longest_backoff: float = LONGEST_BACKOFF,
     ) -> asyncio.Task[None]:
         """Start a task. With `every`, it runs again about that many seconds after it ends."""
-        task = self.tasks[name] = Task(name, work, every, longest_pause)
+        task = self.tasks[name] = Task(name, work, every, longest_backoff)
         running = asyncio.create_task(task.run(), name=name)
         self._running.add(running)
         running.add_done_callback(self._running.discard)

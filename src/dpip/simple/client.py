@@ -67,7 +67,7 @@ ACCEPT = f"{MEDIA_PREFIX}v1+json, {MEDIA_PREFIX}v1+html;q=0.2, text/html;q=0.1"
 PIECE = 2**18
 QUICK = 2**18
 """Size of pages that are decoded in the event loop; larger ones in a thread."""
-MAX_PAUSE = 2.0
+MAX_BACKOFF = 2.0
 """Maximum `Retry-After`, in seconds, that is waited for while a client is waiting."""
 MAX_RETRY_AFTER = 60.0
 """Maximum `Retry-After`, in seconds, that is passed on to clients."""
@@ -146,7 +146,7 @@ class IndexClient:
         transport: An existing HTTP client, in place of `connection` and `timeout`.
         own_pages_only: Treat a page that redirects to another host as missing. pypiserver and
             GitLab send the names that they lack to the public index, where a stranger may own them.
-        retry_pause: Seconds before the second attempt of a request.
+        retry_delay: Seconds before the second attempt of a request.
     """
 
     def __init__(
@@ -158,9 +158,9 @@ class IndexClient:
         max_page_size: int = 256 * 2**20,
         transport: AsyncTransport | None = None,
         own_pages_only: bool = False,
-        retry_pause: float = 0.2,
+        retry_delay: float = 0.2,
     ) -> None:
-        self._pauses = (retry_pause, 3 * retry_pause)
+        self._delays = (retry_delay, 3 * retry_delay)
         """Seconds before the second and the third attempt of a request."""
         self._own_pages_only = own_pages_only
         self._root = index_url.rstrip("/") + "/"
@@ -396,17 +396,17 @@ class IndexClient:
         """Send a request, and up to two more times after temporary errors.
 
         Somebody is waiting, so it gives up once a little more than one time-out has passed in all.
-        An index that stays silent is asked twice at most.
+        An index that stays unresponsive is asked twice at most.
         """
         clock = asyncio.get_running_loop().time
-        until = clock() + self._transport.timeout + self._pauses[-1]
-        for pause in self._pauses:
+        until = clock() + self._transport.timeout + self._delays[-1]
+        for delay in self._delays:
             try:
                 return await attempt()
             except DpipError as error:
                 if clock() > until or not is_retryable(error):
                     raise
-                await asyncio.sleep(max(pause, error.retry_after or 0.0))
+                await asyncio.sleep(max(delay, error.retry_after or 0.0))
         return await attempt()
 
     def _shown(self, name: str) -> str:
@@ -532,7 +532,7 @@ def is_retryable(error: DpipError) -> bool:
     Args:
         error: The failure of a request; its `retry_after` decides.
     """
-    return error.retry_after is not None and error.retry_after <= MAX_PAUSE
+    return error.retry_after is not None and error.retry_after <= MAX_BACKOFF
 
 
 def metadata_url(url: str) -> str:

@@ -17,7 +17,7 @@ home takes a missing or damaged object off its list, and downloads it again at t
 
 While the bucket is unavailable, new archives stay on the local disk, and `share` and `delete` leave
 a file in `pending/`. `catch_up` does the rest. After a failure, these two, `put` and `adopt` leave
-the bucket alone for `PAUSE` seconds. Otherwise each download would wait for a time-out.
+the bucket alone for `BACKOFF` seconds. Otherwise each download would wait for a time-out.
 
 Two errors must not be confused. FileNotFoundError means that the bucket works and the object is
 gone, so the archive is forgotten. RemoteStoreError means that nothing is known, so it stays listed.
@@ -68,10 +68,10 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 OPTIONS = ("endpoint", "region", "account_name")
 """Query parameters of a bucket's URL. Credentials come from the environment."""
-PAUSE = 30.0
+BACKOFF = 30.0
 """Seconds after a failure in which downloads do not wait for the bucket."""
 READ_TIMEOUT = 5.0
-"""Seconds of silence of the bucket at most. Installers wait for 15, and upstream needs time too."""
+"""Seconds to wait for an unresponsive bucket. Installers wait 15, and upstream needs time too."""
 UPLOAD_TIMEOUT = 60.0
 """The same while a part of an archive is sent."""
 
@@ -95,7 +95,7 @@ class BucketArchives:
         self._list = root / "buckets" / hashlib.sha256(self._url.encode()).hexdigest()[:16]
         self._pending = self._list / "pending"
         self._local = LocalArchives(root)
-        self._paused_until = 0.0
+        self._backoff_until = 0.0
 
     @property
     def scratch(self) -> Path:
@@ -113,7 +113,7 @@ class BucketArchives:
         known = self.find(sha256)
         name = known.filename if known else filename
         # A missing source is not the bucket's fault. The local store raises the error for it.
-        if not self._is_paused() and source.exists():
+        if not self._is_backing_off() and source.exists():
             try:
                 stored = self._upload(source, sha256, name)
             except OSError as error:
@@ -133,7 +133,7 @@ class BucketArchives:
         # the two. If the entry is gone, another process has just done the same.
         with suppress(FileNotFoundError):
             self._entry_path(sha256).replace(self._pending / f"{sha256}.delete")
-        if not self._is_paused():
+        if not self._is_backing_off():
             try:
                 self._release(sha256)
             except OSError as error:
@@ -157,7 +157,7 @@ class BucketArchives:
             self._pending.mkdir(parents=True, exist_ok=True)
             (self._pending / f"{sha256}.share").touch()
             # Without an entry it is still on the local disk. `catch_up` shares it after the upload.
-            if not self._is_paused() and self._entry(sha256) is not None:
+            if not self._is_backing_off() and self._entry(sha256) is not None:
                 self._mark_public(sha256)
 
     def adopt(
@@ -170,7 +170,7 @@ class BucketArchives:
         must_be_shared: bool = True,
     ) -> tuple[StoredArchive, CID] | None:
         """Add an archive that another home has shared; None if the bucket has no good copy."""
-        if self._is_paused():
+        if self._is_backing_off():
             return None
         hasher, digest = FileHasher(), hashlib.blake2b(digest_size=32)
 
@@ -360,12 +360,12 @@ class BucketArchives:
             write_atomically(path, secrets.token_hex(16).encode(), only_new=True)
         return path.read_text("ascii")
 
-    def _is_paused(self) -> bool:
-        return time.monotonic() < self._paused_until
+    def _is_backing_off(self) -> bool:
+        return time.monotonic() < self._backoff_until
 
     @contextmanager
     def _errors(self, *, may_be_missing: bool = True) -> Iterator[None]:
-        """Raise errors of the object store as those of files, and start a pause after an outage.
+        """Raise errors of the object store as those of files, and back off after an outage.
 
         Pass `may_be_missing=False` for a request that needs no existing object, such as an upload.
         There, "not found" means that the bucket itself is missing, which counts as an outage.
@@ -375,7 +375,7 @@ class BucketArchives:
         except (BaseError, FileNotFoundError) as error:
             if may_be_missing and isinstance(error, FileNotFoundError):
                 raise FileNotFoundError(errno.ENOENT, f"{self._url}: not found") from None
-            self._paused_until = time.monotonic() + PAUSE
+            self._backoff_until = time.monotonic() + BACKOFF
             raise RemoteStoreError(errno.EIO, f"{self._url}: {_summary(error)}") from None
 
 

@@ -64,7 +64,7 @@ if TYPE_CHECKING:
 
 PARTIAL_AGE = 2 * 86400.0
 """Seconds for which an interrupted download is kept."""
-PAUSE = 0.02
+COMPACTION_DELAY = 0.02
 """Seconds of rest between steps of compaction in a running node."""
 AT_ONCE = 2
 """Number of archives that are split in parallel, each in memory or in a temporary file."""
@@ -376,13 +376,13 @@ def maintain(
                 limit.size,
                 spared=limit.spared(),
                 forget=limit.forget,
-                pause=PAUSE,
+                delay=COMPACTION_DELAY,
                 stop=stop,
             )
             removed, freed, protected = limited.removed, freed + limited.freed, limited.protected
         if not stop():
             # Last, because deleted blocks keep their space until their pack is written anew.
-            freed += compact(archives.store, pause=PAUSE).freed
+            freed += compact(archives.store, delay=COMPACTION_DELAY).freed
         return MaintenanceResult(
             taken, trimmed.dropped, freed, removed, disk.store_size(archives), protected
         )

@@ -120,9 +120,9 @@ def test_unresponsive_address_causes_only_a_short_delay(
     port = int(index.origin.rpartition(":")[2])
     monkeypatch.setattr(host_lookup, "FALLBACK_TIMEOUT", 0.1)
     monkeypatch.setattr(socket, "getaddrinfo", Names("127.0.0.2", "127.0.0.1").look_up)
-    with socket.socket() as silent, socket.socket() as waiting:
-        silent.bind(("127.0.0.2", port))
-        silent.listen(0)
+    with socket.socket() as unresponsive, socket.socket() as waiting:
+        unresponsive.bind(("127.0.0.2", port))
+        unresponsive.listen(0)
         waiting.connect(("127.0.0.2", port))
         connection = HostLookup().connect("index.example", port, timeout=60)
         with connection:

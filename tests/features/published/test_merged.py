@@ -156,7 +156,7 @@ def test_new_head_during_an_outage_deletes_no_file(both: BothSides) -> None:
     assert during.left_out.keys() == {CONFLICTING, PUBLIC}
 
 
-def test_silent_publisher_delays_one_request(both: BothSides) -> None:
+def test_unresponsive_publisher_delays_one_request(both: BothSides) -> None:
     both.index.delay, pages = 600, both.pages(timeout=0.05)
     for _ in range(3):
         assert PUBLIC in names(asyncio.run(pages.fetch("demo")))

@@ -192,11 +192,11 @@ async def test_a_member_that_was_asleep_asks_before_it_serves(office: Office) ->
     # The lid is closed during a question, whose connection is dead afterwards.
     is_asking = asyncio.Event()
 
-    async def silent(*_: object) -> None:
+    async def unresponsive(*_: object) -> None:
         is_asking.set()
         await asyncio.Event().wait()
 
-    office.front = silent
+    office.front = unresponsive
     before = asyncio.create_task(alice.problem())
     await is_asking.wait()
     office.front = office.server.application

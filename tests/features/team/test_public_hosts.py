@@ -177,7 +177,7 @@ async def test_made_up_indexes_leave_room_for_real_ones(office: Office) -> None:
 async def test_made_up_hashes_do_not_repeat_a_download(office: Office) -> None:
     index = listed_index(office)
     urls = [f"{file_at(index)}?sha256={number:064x}" for number in range(20)]
-    # The pause is longer after each failure. This clock keeps it from ending.
+    # The back-off is longer after each failure. This clock keeps it from ending.
     with mock.patch.object(office.server.core.downloader, "_now", return_value=1.0):
         answers = await asyncio.gather(*(ask(office, url) for url in urls[:10]))
         answers += [await ask(office, url) for url in urls[10:]]

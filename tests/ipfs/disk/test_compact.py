@@ -88,7 +88,7 @@ def test_reads_and_writes_during_compaction(store: DiskBlockstore) -> None:
     threads = [threading.Thread(target=read) for _ in range(2)]
     for thread in threads:
         thread.start()
-    compact(store, pause=0.01)
+    compact(store, delay=0.01)
     late = fill(store, [b"written meanwhile"])
     compact(store, dead=0.0)
     done.set()

@@ -139,8 +139,8 @@ class NodePoller(ThreadedComponent):
         while not self.shutdown_signal.is_set():
             begun = time.monotonic()
             self.poll()
-            pause = self.config.poller.polling_interval - (time.monotonic() - begun)
-            self.shutdown_signal.wait(max(0.0, pause))
+            delay = self.config.poller.polling_interval - (time.monotonic() - begun)
+            self.shutdown_signal.wait(max(0.0, delay))
 
     def poll(self) -> None:
         """Poll once, and queue the events received."""

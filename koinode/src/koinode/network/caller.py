@@ -45,10 +45,10 @@ UNSIGNED = "unsigned"
 SEQUENCE_HEADER = "koi-sequence"
 RECEIVED_HEADER = "koi-received"
 
-PAUSE_PARTS = 8
+BACKOFF_PARTS = 8
 RETRIES = 8
 RETRY_SECONDS = 0.25
-"""The pause between repeated requests to a peer after an introduction."""
+"""The delay between repeated requests to a peer after an introduction."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,12 +240,12 @@ class Caller:
         except KoiError:
             return False
 
-    async def pause(self, node: RID, seconds: float) -> None:
-        """Pause before a failed request is repeated; end early if the node sends a message."""
+    async def back_off(self, node: RID, seconds: float) -> None:
+        """Wait before a failed request is repeated; end early if the node sends a message."""
         peer, end = self.peers.record(node), self.runner.time() + seconds
         message_count = peer.message_count
         while peer.message_count == message_count and (rest := end - self.runner.time()) > 0:
-            await self.runner.sleep(min(rest, seconds / PAUSE_PARTS))
+            await self.runner.sleep(min(rest, seconds / BACKOFF_PARTS))
 
     async def post(self, endpoint: Endpoint, path: str, body: bytes, headers: Any = None) -> Answer:
         """Send an encoded body; raise UnusableAnswer unless the status is 200."""

@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 BATCH_SIZE = 100
-FIRST_PAUSE = 0.5
-MAX_PAUSE = 300.0
+FIRST_BACKOFF = 0.5
+MAX_BACKOFF = 300.0
 MAX_PAGES = 100_000
 
 
@@ -68,9 +68,9 @@ class CatchUp:
     async def run(self, node: KoiNetNode, wanted: set[RIDType]) -> None:
         """Synchronise with one node until no types are wanted; others may add some meanwhile.
 
-        Failed attempts are repeated, with growing pauses, until the node is forgotten.
+        Failed attempts are repeated, with exponential back-off, until the node is forgotten.
         """
-        pause = FIRST_PAUSE
+        backoff = FIRST_BACKOFF
         while wanted:
             types = sorted(wanted, key=str)
             wanted.clear()
@@ -78,8 +78,8 @@ class CatchUp:
                 await self._catch_up(node, types)
             except KoiError as error:
                 logger.info("cannot catch up with %s: %s", node, error)
-                await self._caller.pause(node, pause)
-                pause = next_delay(pause, MAX_PAUSE)
+                await self._caller.back_off(node, backoff)
+                backoff = next_delay(backoff, MAX_BACKOFF)
                 if self._caller.graph.get_node_profile(node) is not None:
                     wanted.update(types)
 

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-FIRST_PAUSE = 0.5
-MAX_PAUSE = 60.0
+FIRST_BACKOFF = 0.5
+MAX_BACKOFF = 60.0
 ANSWER_SECONDS = 3 * INTRODUCTION_SECONDS
 """How long the first contact has to answer the first introduction; the time doubles after that."""
 _UUID_LENGTH = 36
@@ -61,18 +61,18 @@ async def join(contact: Contact, caller: Caller, is_connected: Callable[[], bool
     That an introduction was accepted is not enough: the contact may lose its disk before it
     answers, and nobody else knows this node yet.
     """
-    pause = ANSWER_SECONDS
+    backoff = ANSWER_SECONDS
     while True:
         await introduce(contact, caller, caller.runner, is_connected)
-        await caller.runner.sleep(pause)
+        await caller.runner.sleep(backoff)
         if is_connected():
             return
-        if pause == ANSWER_SECONDS:
+        if backoff == ANSWER_SECONDS:
             logger.warning(
                 "the first contact %s has not answered the introduction; is it a coordinator?",
                 contact.url,
             )
-        pause = next_delay(pause)
+        backoff = next_delay(backoff)
 
 
 async def introduce(
@@ -81,12 +81,12 @@ async def introduce(
     runner: Runner,
     is_connected: Callable[[], bool] = lambda: False,
 ) -> None:
-    """Introduce this node, with growing pauses between attempts, until it is accepted.
+    """Introduce this node, with exponential back-off between attempts, until it is accepted.
 
     An introduction ends the subscriptions between two nodes. So none is sent if `is_connected`
     returns True once it is known which node the contact is.
     """
-    pause = FIRST_PAUSE
+    backoff = FIRST_BACKOFF
     while True:
         try:
             peer = await caller.peer(contact.rid, contact.url)
@@ -97,10 +97,14 @@ async def introduce(
             is_signed = contact.rid is None and getattr(error, "status", 0) == 422
             hint = " (it may require signed messages: give it as RID@URL)" if is_signed else ""
             logger.warning(
-                "first contact failed, retrying in %.1f s: %s%s", pause, error, hint, exc_info=fault
+                "first contact failed, retrying in %.1f s: %s%s",
+                backoff,
+                error,
+                hint,
+                exc_info=fault,
             )
-            await runner.sleep(pause)
-            pause = next_delay(pause, MAX_PAUSE)
+            await runner.sleep(backoff)
+            backoff = next_delay(backoff, MAX_BACKOFF)
         else:
             return
 

@@ -1,7 +1,7 @@
 """Webhook delivery of queued events to subscribers.
 
 Each target has its own queue (lane) and task, so a slow target does not delay the others. A lane
-sends one batch at a time, in order. Failures are retried with growing pauses. If the target
+sends one batch at a time, in order. Failures are retried with exponential back-off. If the target
 rejects a batch, it is split until the invalid event is found and dropped.
 """
 
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-FIRST_PAUSE = 0.5
-MAX_PAUSE = 60.0
+FIRST_BACKOFF = 0.5
+MAX_BACKOFF = 60.0
 MAX_ABSENCE = timedelta(days=60)
 """How long events are kept for an unreachable node; after that, the node is forgotten."""
 _INVALID_BATCH = {400, 413, 422}
@@ -61,7 +61,7 @@ class Delivery:
         self._runner = runner
         self._responses = responses
         self._active: set[KoiNetNode] = set()
-        self._pausing: set[KoiNetNode] = set()
+        self._backing_off: set[KoiNetNode] = set()
         self._again: set[KoiNetNode] = set()
         self._stopped = False
         self._faults: dict[KoiNetNode, str] = {}
@@ -95,8 +95,8 @@ class Delivery:
 
     @property
     def busy(self) -> bool:
-        """Whether a lane is sending, as opposed to pausing after a failure."""
-        return bool(self._active - self._pausing)
+        """Whether a lane is sending, as opposed to backing off after a failure."""
+        return bool(self._active - self._backing_off)
 
     def stop(self) -> None:
         """Prevent further lanes from starting."""
@@ -111,7 +111,7 @@ class Delivery:
                 self._runner.spawn(self._run_lane(target))
 
     async def _run_lane(self, target: KoiNetNode) -> None:
-        pause = FIRST_PAUSE
+        backoff = FIRST_BACKOFF
         try:
             while not self._stopped and self.is_webhook(target):
                 self._again.discard(target)
@@ -121,35 +121,35 @@ class Delivery:
                     if not isinstance(error, KoiError):
                         logger.exception("delivery to %s failed", target)
                         self._faults[target] = str(error) or type(error).__name__
-                    if self._is_gone(target, error, pause):
+                    if self._is_gone(target, error, backoff):
                         return
-                    self._pausing.add(target)
-                    await self._caller.pause(target, pause)
-                    self._pausing.discard(target)
-                    pause = next_delay(pause, MAX_PAUSE)
+                    self._backing_off.add(target)
+                    await self._caller.back_off(target, backoff)
+                    self._backing_off.discard(target)
+                    backoff = next_delay(backoff, MAX_BACKOFF)
                     continue
-                pause = FIRST_PAUSE
+                backoff = FIRST_BACKOFF
                 self._faults.pop(target, None)
                 self._reached(target)
                 if not more and target not in self._again:
                     return
         finally:
             self._active.discard(target)
-            self._pausing.discard(target)
+            self._backing_off.discard(target)
             self._faults.pop(target, None)
 
-    def _is_gone(self, target: KoiNetNode, error: Exception, pause: float) -> bool:
+    def _is_gone(self, target: KoiNetNode, error: Exception, backoff: float) -> bool:
         """Record that a target is unreachable; return True if it should be forgotten.
 
         The second failure in a row is logged once, as a warning for the operator.
         """
         absence = self._outbox.failed(target, self._clock())
         peer = self._caller.peers.record(target)
-        if pause > FIRST_PAUSE and not peer.problem:
+        if backoff > FIRST_BACKOFF and not peer.problem:
             peer.problem = str(error) or type(error).__name__
             logger.warning("cannot deliver events to %s, keeping them queued: %s", target, error)
         else:
-            logger.debug("cannot deliver to %s, retrying in %.1f s: %s", target, pause, error)
+            logger.debug("cannot deliver to %s, retrying in %.1f s: %s", target, backoff, error)
         if absence < MAX_ABSENCE:
             return False
         logger.warning("removed %s: it was unreachable for %d days", target, absence.days)

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 MAX_SEQUENCE_LENGTH = 200
-START_PAUSE = 0.3
+START_DELAY = 0.3
 
 logger = logging.getLogger(__name__)
 
@@ -180,12 +180,12 @@ class NetworkInterface:
             self._rediscovering = False
 
     async def _prepare(self) -> None:
-        """Import the HTTP client, after a pause in which the node can answer its first requests.
+        """Import the HTTP client, after a delay in which the node can answer its first requests.
 
         The client takes a fifth of an idle node's memory, so a node without peers does not load
         it.
         """
-        await self.runner.sleep(START_PAUSE)
+        await self.runner.sleep(START_DELAY)
         await self.transport.prepare()
 
     def stop(self, timeout: float = 2.0) -> None:

@@ -55,7 +55,7 @@ LONGEST = timedelta(minutes=5)
 """The longest interval between two reads of the same journal."""
 MAX_CONCURRENT = 10
 """The maximum number of providers handled in one check."""
-RECHECK_PAUSE = 1.0
+RECHECK_DELAY = 1.0
 """Seconds before a provider is asked about a change that another node reported."""
 
 
@@ -164,14 +164,14 @@ class Upkeep:
     def recheck(self, provider: KoiNetNode) -> None:
         """Read a provider's journal soon, because another node reported a change of its objects.
 
-        May be called from any thread. Several reports within `RECHECK_PAUSE` cause one read.
+        May be called from any thread. Several reports within `RECHECK_DELAY` cause one read.
         """
         if provider not in self._rechecking:
             self._rechecking.add(provider)
             self._network.runner.spawn(self._recheck_later(provider))
 
     async def _recheck_later(self, provider: KoiNetNode) -> None:
-        await self._network.runner.sleep(RECHECK_PAUSE)
+        await self._network.runner.sleep(RECHECK_DELAY)
         self._rechecking.discard(provider)
         self._read_journal(provider)
         schedule = self._schedules.get(provider)

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     Login = tuple[str, str]
 
-RENEWAL_PAUSE = 10.0
+RENEWAL_INTERVAL = 10.0
 """Seconds after a refusal in which further ones do not make a node read its login again."""
 
 
@@ -119,7 +119,7 @@ class RenewedLogin:
         self._lock = threading.RLock()
         self._credentials = Credentials([url])
         self._written = self._credentials.find(without_credentials(url))
-        self._paused_until = 0.0
+        self._next_renewal = 0.0
         self._has_changed = False
 
     def read_again(self) -> None:
@@ -128,7 +128,7 @@ class RenewedLogin:
             url, before = self._read_url(), self._written
             fresh = Credentials([url])
             self._credentials, self._written = fresh, fresh.find(without_credentials(url))
-            self._has_changed, self._paused_until = self._written != before, 0.0
+            self._has_changed, self._next_renewal = self._written != before, 0.0
 
     def find(self, url: str) -> str | None:
         """Return the Authorization value of a URL."""
@@ -140,9 +140,9 @@ class RenewedLogin:
     def ask_keyring(self, url: str) -> str | None:
         """Return the Authorization value for a second attempt, after a 401."""
         with self._lock:
-            if time.monotonic() >= self._paused_until:
+            if time.monotonic() >= self._next_renewal:
                 self.read_again()
-                self._paused_until = time.monotonic() + RENEWAL_PAUSE
+                self._next_renewal = time.monotonic() + RENEWAL_INTERVAL
             if not self._has_changed:
                 self._credentials.ask_keyring(url)
             return self.find(url)

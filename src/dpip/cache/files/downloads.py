@@ -98,13 +98,13 @@ class _InvalidFile:
     def retry_in(self, now: float) -> float:
         """Return the seconds until upstream is asked again: at first 0, then 4, 16, 64 …"""
         if now < self.failed_at:
-            # The clock was set back, which must not make the pause longer.
+            # The clock was set back, which must not make the back-off longer.
             return 0.0
-        pause = 0.0
+        delay = 0.0
         if self.times > 1:
             # One failure may be an accident, and the installer's own retry should get the file.
-            pause = backoff(self.times - 1, first=4.0, longest=MAX_RETRY_DELAY, factor=4)
-        return self.failed_at + pause - now
+            delay = backoff(self.times - 1, first=4.0, longest=MAX_RETRY_DELAY, factor=4)
+        return self.failed_at + delay - now
 
 
 class Downloader:
@@ -515,7 +515,7 @@ def _log_sources(request: FileRequest, transfer: FileTransfer) -> None:
 
 
 def _origin_id(record: FileRecord) -> str:
-    """Return what the downloads have in common that ask their origin in turns, and pause together.
+    """Return what the downloads have in common that ask their origin in turns, and back off together.
 
     Without a page, the caller chooses the hash. Each made-up one would be another download.
     """

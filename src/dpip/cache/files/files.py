@@ -81,7 +81,7 @@ MAX_CACHED = 100_000
 """Files whose size or verification is cached in memory."""
 MAX_UNSTORED = 1000
 """Files that are not stored, and whose size is cached in memory."""
-STORE_PAUSE = 30.0
+STORE_BACKOFF = 30.0
 """Seconds after a failure of a remote store in which upstream is asked first."""
 _DAMAGED = {"fault": "damaged-file"}
 
@@ -116,7 +116,7 @@ class Files:
         self._asks_peers = True
         self._waiter = Waiter.CLIENT
         self._must_download = self._relays_metadata = False
-        self._store_paused_until = 0.0
+        self._store_backoff_until = 0.0
         self._sizes: FIFOCache[str, int] = FIFOCache(MAX_CACHED)
         """What the catalog says, by SHA-256."""
         self._unstored_sizes: LRUCache[str, int] = LRUCache(MAX_UNSTORED)
@@ -340,8 +340,8 @@ class Files:
         Raises FileNotFoundError if the store has lost it.
         """
         # After a failure the store is not tried first, or each file would wait for its time-out.
-        is_paused = time.monotonic() < self._store_paused_until
-        if not is_paused and await self._is_readable(whole.archive):
+        is_backing_off = time.monotonic() < self._store_backoff_until
+        if not is_backing_off and await self._is_readable(whole.archive):
             return whole
         reason, record = "the object store is unavailable", self._find(key, filename)
         # An uploaded package has no URL, and so no other source.
@@ -349,7 +349,7 @@ class Files:
             with contextlib.suppress(FileNotFound, UpstreamUnavailable):
                 return await self._stream_unstored(record, reason)
         # Upstream cannot help, so the store is tried after all: it may be back.
-        if is_paused and await self._is_readable(whole.archive):
+        if is_backing_off and await self._is_readable(whole.archive):
             return whole
         raise UpstreamUnavailable(
             f"cannot read {filename}: {reason}", hint="see the node's log", retry_after=0
@@ -362,7 +362,7 @@ class Files:
                 await asyncio.to_thread(archive.read, max(0, archive.size - 1))
         except (RemoteStoreError, TimeoutError) as error:
             log.warning("the object store is unavailable: %s", error.strerror or "timed out")
-            self._store_paused_until = time.monotonic() + STORE_PAUSE
+            self._store_backoff_until = time.monotonic() + STORE_BACKOFF
             return False
         return True
 

@@ -178,7 +178,7 @@ class _BucketReader(BlobReader):
 class OriginSource:
     """The URL that a file has on its page: at an index, or at the gateways of a followed one.
 
-    With `offline` it is never asked. `retry_delay` is the first pause after an interruption, in
+    With `offline` it is never asked. `retry_delay` is the first delay after an interruption, in
     seconds.
     """
 

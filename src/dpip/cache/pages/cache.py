@@ -12,7 +12,7 @@ A tool (`PageClient.is_tool`) takes the node for the index, and so differs withi
 
 - It gets the index's refusals and errors as they are, such as the 401 that makes it log in.
 - It waits as long as the host accepts connections, because it has a time-out of its own.
-- Its failures make no other client pause, because its own login or `--cert` may be the reason.
+- Its failures make no other client back off, because its own login or `--cert` may be the reason.
 
 The catalog is the only copy of a page. Each request reads it, so what a sync, a download or another
 process has written takes effect at once, and nothing has to be told to forget a page.
@@ -186,7 +186,7 @@ class PageCache:
                 raise ProjectNotFound(f"there is no project {name!r}")
             case FreshnessDecision.ASK:
                 return await self._ask(lookup)
-            case FreshnessDecision.PAUSE:
+            case FreshnessDecision.BACK_OFF:
                 last_error = self._failures[name].last_error
                 error = UpstreamUnavailable(
                     f"project {name!r} is not stored, and upstream is unavailable",
@@ -265,9 +265,9 @@ class PageCache:
         """Return the page with which the index answers; the stored one if it does not in time."""
         client = lookup.client
         has_fallback = self._fallback(lookup) is not None
-        silent = NoResponse(f"the index does not respond for {lookup.name!r}", retry_after=0)
-        if has_fallback and client.health.is_silent(patient=lookup.is_patient):
-            return self._during_outage(lookup, otherwise=silent)
+        no_response = NoResponse(f"the index does not respond for {lookup.name!r}", retry_after=0)
+        if has_fallback and client.health.is_unresponsive(patient=lookup.is_patient):
+            return self._during_outage(lookup, otherwise=no_response)
         task = self._join_or_start(lookup)
         if has_fallback:
             await self._wait_for(task, lookup)
@@ -275,12 +275,12 @@ class PageCache:
             # A client that leaves does not cancel a request that others may wait for.
             await asyncio.wait([task])
         if not task.done():
-            if not client.health.is_silent(patient=lookup.is_patient):
+            if not client.health.is_unresponsive(patient=lookup.is_patient):
                 # The index answers others, so its files can be downloaded.
                 return replace(self._page(lookup.stored), is_stale=True)
             # The connection may be dead, so the next request gets a new one.
             self._running.pop((lookup.name, client.key), None)
-            return self._during_outage(lookup, otherwise=silent)
+            return self._during_outage(lookup, otherwise=no_response)
         try:
             return task.result()
         except DpipError as error:
@@ -334,9 +334,9 @@ class PageCache:
                 number=number, last_at=self._now(), last_error=error, recoveries=recoveries
             )
         elif isinstance(error, NoResponse) and took > self._timeouts.slow_page:
-            # A tool's failure may be due to its own settings, so it makes no other client pause.
+            # A tool's failure may be due to its own settings, so it makes no other client back off.
             # But the other pages of its install need not wait as long.
-            client.health.note_silence()
+            client.health.note_unresponsive()
 
     # Doing without the index
 

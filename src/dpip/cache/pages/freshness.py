@@ -32,7 +32,7 @@ class FreshnessDecision(enum.Enum):
     FRESH = "serve the stored page"
     ABSENT = "not found: the index returned 404 a moment ago"
     ASK = "ask the index; the stored page, if any, is the fallback"
-    PAUSE = "do as after the last request, which failed a moment ago"
+    BACK_OFF = "do as after the last request, which failed a moment ago"
     OFFLINE = "the index must not be asked"
 
 
@@ -59,7 +59,7 @@ class FreshnessPolicy:
             max_age=0.0 if has_login else max_age,
             max_absent_age=0.0,
             confirmed_for=0.0,
-            # A tool pauses between its retries itself, and each of them must reach the index.
+            # A tool backs off between its retries itself, and each of them must reach the index.
             max_delay=0.0,
             obeys_index=True,
             offline=offline,
@@ -92,7 +92,7 @@ def decide(
     if _age(known, now) < _max_age(request, known, policy):
         return FreshnessDecision.ABSENT if known.absent else FreshnessDecision.FRESH
     if retry_after(request, known, now, policy) > 0:
-        return FreshnessDecision.PAUSE
+        return FreshnessDecision.BACK_OFF
     return FreshnessDecision.ASK
 
 

@@ -118,7 +118,7 @@ class GuardService(Service, Explainer):
         # For verdicts of peers, new caches, and rules that were made without a node.
         supervisor.start("guard: caches of uv", self._sweeper.sweep_if_due, every=INTERVAL)
         if self._core.settings.osv_feeds:
-            supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
+            supervisor.start("guard: OSV feeds", self._follow_feeds, longest_backoff=60.0)
 
     async def aclose(self) -> None:
         """Save the last activity and close the history."""

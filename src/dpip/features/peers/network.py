@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 LAN_HASTE = 3
-"""How many times sooner a peer on a LAN is given up. A silent laptop is probably closed, a silent
+"""How many times sooner a peer on a LAN is given up. An unresponsive laptop is probably closed, an unresponsive
 server busy."""
 REFRESH_INTERVAL = 0.25
 SEARCH_INTERVAL = 15.0
@@ -106,7 +106,7 @@ class PeerNetwork:
     async def wait_for_all(self) -> None:
         """Give every known node another chance to answer, because there is no other source."""
         self.refresh()
-        self.table.greet_silent()
+        self.table.greet_unresponsive()
         await self.table.wait_greeted(self.client.timeout)
 
     def report(self, koi_nodes: Mapping[str, str]) -> list[PeerStatus]:

@@ -18,8 +18,8 @@ from dpip.base.errors import DpipError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-FIRST_PAUSE = 2.0
-LONGEST_PAUSE = 300.0
+FIRST_BACKOFF = 2.0
+LONGEST_BACKOFF = 300.0
 """Maximum seconds for which a failing peer is left out."""
 
 
@@ -92,18 +92,18 @@ class Peer:
     size: int = 0
     """The files that it has sent since this node started, and their bytes."""
     failures: int = 0
-    """Recent failures, each of which doubles `pause`."""
+    """Recent failures, each of which doubles `retry_delay`."""
     problem: str = ""
     """The last of them."""
     greeted_at: float = 0.0
     failed_at: float = 0.0
-    paused_until: float = 0.0
+    backoff_until: float = 0.0
     penalized_until: float = 0.0
 
     @property
-    def pause(self) -> float:
+    def retry_delay(self) -> float:
         """Seconds until the next attempt after a failure."""
-        return backoff(self.failures + 1, first=FIRST_PAUSE, longest=LONGEST_PAUSE)
+        return backoff(self.failures + 1, first=FIRST_BACKOFF, longest=LONGEST_BACKOFF)
 
 
 @dataclass(slots=True)

@@ -14,7 +14,7 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from dpip.features.peers.peer import LONGEST_PAUSE, Peer, PeerFailed, PeerLocation, PeerStatus
+from dpip.features.peers.peer import LONGEST_BACKOFF, Peer, PeerFailed, PeerLocation, PeerStatus
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -58,7 +58,7 @@ class PeerTable:
             if peer.id in {"", self._local.id}:
                 return False
             is_suspect = penalties[where.host] >= MAX_PENALTIES and not where.is_trusted
-            return even_failed or (peer.paused_until <= now and not is_suspect)
+            return even_failed or (peer.backoff_until <= now and not is_suspect)
 
         return list({peer.location.url: peer for peer in peers if is_usable(peer)}.values())
 
@@ -110,7 +110,7 @@ class PeerTable:
                 self._greet(peer)
 
     def _make_room(self, location: PeerLocation) -> bool:
-        """Drop a silent node or one of a crowded host if needed; return False if full."""
+        """Drop an unresponsive node or one of a crowded host if needed; return False if full."""
         if location.is_trusted:
             return True
         others = [one for one in self.known.values() if not one.location.is_trusted]
@@ -130,22 +130,22 @@ class PeerTable:
     def exclude(self, peer: Peer, problem: str, seconds: float = 0.0) -> None:
         """Leave a peer out for at least `seconds`, and longer with each failure."""
         now = peer.failed_at = time.monotonic()
-        if peer.paused_until <= now and peer.location in self.known:
+        if peer.backoff_until <= now and peer.location in self.known:
             log.info("not using the peer %s for a while: %s", peer.location.url, problem)
             peer.problem = problem[:300]
             peer.failures += 1
             self._greet(peer)
-        peer.paused_until = max(peer.paused_until, now + max(seconds, peer.pause))
+        peer.backoff_until = max(peer.backoff_until, now + max(seconds, peer.retry_delay))
         peer.penalized_until = max(peer.penalized_until, now + seconds)
 
     def update(self, discovered: Collection[PeerLocation]) -> None:
         """Greet new candidates and those that are due; forget nodes that are gone."""
         now = time.monotonic()
         for location, peer in list(self.known.items()):
-            is_silent = not peer.id and peer.failures >= MAX_FAILURES
-            if (is_silent or location.rid) and location not in discovered:
+            is_unresponsive = not peer.id and peer.failures >= MAX_FAILURES
+            if (is_unresponsive or location.rid) and location not in discovered:
                 del self.known[location]
-            elif not peer.id and now - peer.greeted_at >= peer.pause:
+            elif not peer.id and now - peer.greeted_at >= peer.retry_delay:
                 self._greet(peer)
         for location in discovered:
             self.add(location)
@@ -161,8 +161,8 @@ class PeerTable:
         self.known = {where: peer for where, peer in self.known.items() if where.rid}
         self._local.forget_nonces()
 
-    def greet_silent(self) -> None:
-        """Greet the nodes that do not answer, without waiting for their pause to end."""
+    def greet_unresponsive(self) -> None:
+        """Greet the nodes that do not answer, without waiting for their back-off to end."""
         for peer in self.known.values():
             if not peer.id:
                 self._greet(peer)
@@ -211,7 +211,7 @@ class PeerTable:
         # Found by address, a node's main port only refers to its peer port; like this node itself,
         # it is no peer.
         peer.id = hello.id if where.rid or hello.port == where.port else self._local.id
-        if peer.greeted_at > peer.failed_at + 2 * LONGEST_PAUSE:
+        if peer.greeted_at > peer.failed_at + 2 * LONGEST_BACKOFF:
             peer.failures, peer.problem = 0, ""
         if not where.rid:
             for address, port in [(where.host, hello.port), *hello.members[:MAX_PEERS]]:

@@ -68,7 +68,7 @@ class KeeperTasks:
         await self._for_each(keep_whole, whole=True)
 
     def close(self) -> None:
-        """Stop, and wait for the current steps unless a silent gateway holds them up."""
+        """Stop, and wait for the current steps unless an unresponsive gateway holds them up."""
         self._is_closed = True
         wait(self._working.values(), STOP_TIMEOUT)
 

@@ -59,7 +59,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
-PAUSE = 60.0
+BACKOFF = 60.0
 """Seconds for which nobody waits for a publisher after a timeout."""
 MAX_REMEMBERED = 10_000
 CONFLICT = "hash mismatch: "
@@ -165,24 +165,24 @@ class SavedListings:
 
 
 class PublisherTimeout:
-    """Limits the wait for a publisher, so that a silent one delays one request, not each."""
+    """Limits the wait for a publisher, so that an unresponsive one delays one request, not each."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
-        self._paused_until = 0.0
+        self._backoff_until = 0.0
 
     @contextlib.asynccontextmanager
     async def __call__(self) -> AsyncIterator[None]:
         """Raises UpstreamUnavailable if the block takes too long, or one did recently."""
-        silent = UpstreamUnavailable("the publisher does not respond")
-        if time.monotonic() < self._paused_until:
-            raise silent
+        unresponsive = UpstreamUnavailable("the publisher does not respond")
+        if time.monotonic() < self._backoff_until:
+            raise unresponsive
         try:
             async with asyncio.timeout(self._seconds):
                 yield
         except TimeoutError:
-            self._paused_until = time.monotonic() + PAUSE
-            raise silent from None
+            self._backoff_until = time.monotonic() + BACKOFF
+            raise unresponsive from None
 
 
 class ClosedPages:

@@ -128,7 +128,7 @@ class PublishedService(Service):
             ("used projects of indexes", self._keeping.keep_used, KEEP_INTERVAL),
             ("whole indexes", self._keeping.keep_whole, RELOAD_INTERVAL),
         ):
-            start(name, keep, every=every, longest_pause=REFRESH_INTERVAL)
+            start(name, keep, every=every, longest_backoff=REFRESH_INTERVAL)
 
     async def _refresh_heads(self) -> None:
         if not self._core.settings.offline:

@@ -157,7 +157,7 @@ class TeamClient:
     async def await_news(self, question: protocol.AwaitNews) -> protocol.Answer | None:
         """Return the verified answer, or None if the node does not hold the question.
 
-        A failure is no `problem`: a proxy may have ended a connection that was silent.
+        A failure is no `problem`: a proxy may have ended a connection that was idle.
         """
         if not self.is_connected:
             return None
@@ -246,7 +246,7 @@ class TeamClient:
         if not self._files:
             login = FixedLogin(url, self._login["Authorization"])
             with_token = partial(transport, timeout=self.settings.upstream_timeout, login=login)
-            client = partial(IndexClient, url, retry_pause=self.settings.timeouts.index_retry)
+            client = partial(IndexClient, url, retry_delay=self.settings.timeouts.index_retry)
             self._files = {
                 False: client(transport=with_token()),
                 True: client(transport=with_token(headers={PUBLIC_ONLY: "1"})),

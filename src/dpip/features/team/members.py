@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 MAX_MACHINES = 500
 """Machines that are listed for one invitation. Whoever has it can make up any number of names."""
 MAX_AGE = 30 * DAY
-"""Seconds after which a silent member is forgotten: at the next start, or to make room."""
+"""Seconds after which an inactive member is forgotten: at the next start, or to make room."""
 SAVE_INTERVAL = 60.0
 PATIENCE = INTERVAL + 10
 """Seconds in which a member that is connected asks for the rules."""
@@ -156,8 +156,8 @@ class Members:
                     await asyncio.wait_for(question.is_answered.wait(), PATIENCE)
         finally:
             self._questions.remove(question)
-        silent = {name: f"last seen {moment(c.at)}" for name, c in self._seen.items()}
-        return {**silent, **question.answers}
+        unanswered = {name: f"last seen {moment(c.at)}" for name, c in self._seen.items()}
+        return {**unanswered, **question.answers}
 
 
 def _recent(contacts: dict[str, Contact]) -> dict[str, Contact]:

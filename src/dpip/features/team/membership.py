@@ -7,7 +7,7 @@ gone. The last rules hold until newer ones arrive. If those cannot be stored, no
 
 Away from the office, the team's node often does not refuse a connection: the packets are just
 dropped. Then each request of an install would wait for a time-out. So after one such wait the node
-counts as *silent*. It is then asked less often and waited for only briefly, until it answers again
+counts as *unresponsive*. It is then asked less often and waited for only briefly, until it answers again
 or the machine has slept.
 """
 
@@ -59,7 +59,7 @@ MAX_AGE = 2.0
 """Seconds for which packages are served without asking for the rules again."""
 INTERVAL = 15.0
 """Seconds between questions in the background, unless the team's node says when to ask."""
-PAUSE = 0.25
+POLL_DELAY = 0.25
 """Seconds between an answer and the next open question, so that many changes cost few requests."""
 SAVE_INTERVAL = 300.0
 """Seconds after which a confirmation is written to disk again."""
@@ -163,11 +163,11 @@ class Membership:
         self._asking: asyncio.Task[None] | None = None
         self._problem: DpipError | None = None
         """Why the last question has failed."""
-        self._is_silent = False
+        self._is_unresponsive = False
 
     async def require_rules(self) -> None:
         """Return when the rules are current, or cannot be had. Raises TeamError without any."""
-        max_age = INTERVAL if self._is_silent else MAX_AGE
+        max_age = INTERVAL if self._is_unresponsive else MAX_AGE
         # The age is negative if the clock was set back, and then it says nothing.
         is_recent = 0 <= time.time() - self._asked_at < max_age
         if self._client.has_slept or not is_recent:
@@ -188,20 +188,20 @@ class Membership:
         """
         if self._client.notice_sleep():
             # The machine may be in another network now.
-            self._is_silent, self._asked_at, news = False, 0.0, None
+            self._is_unresponsive, self._asked_at, news = False, 0.0, None
             if self._asking is not None:
                 self._asking.cancel()
             self._asking = None
         if self._asking is None or self._asking.done():
             self._asking = asyncio.create_task(self._ask(news))
         asking, seconds = self._asking, self._timeouts.team_rules
-        if self._is_silent and self._stored_rules is not None:
+        if self._is_unresponsive and self._stored_rules is not None:
             # Without rules the request would fail, so then it is worth waiting in full.
             seconds = self._timeouts.team_rules_after_silence
         # The question goes on after the time-out, and a late answer is still applied.
         await asyncio.wait([asking], timeout=seconds)
         if not asking.done():
-            self._is_silent, self._asked_at = True, time.time()
+            self._is_unresponsive, self._asked_at = True, time.time()
 
     async def reload(self) -> None:
         """Notice rules that were stored from elsewhere, and are in force."""
@@ -215,7 +215,7 @@ class Membership:
             # for `who-has`. The ordinary question finds out.
             await self.refresh(news if isinstance(news, RulesAnswer) else None)
             news, next_time = None, time.monotonic() + INTERVAL
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(POLL_DELAY)
             if self._stored_rules is not None and self._problem is None:
                 news = await self._client.await_news(
                     AwaitNews(self._stored_rules.serial, self._machine)
@@ -226,7 +226,7 @@ class Membership:
 
     def describe(self) -> dict[str, Any]:
         """Return the `url`, the `age` of the rules in seconds or None, and a `problem` or None."""
-        problem = self._problem or (self._client.why_not() if self._is_silent else None)
+        problem = self._problem or (self._client.why_not() if self._is_unresponsive else None)
         return {
             "url": self._client.invitation.url,
             "age": self._stored_rules and max(0.0, time.time() - self._stored_rules.confirmed_at),
@@ -256,8 +256,8 @@ class Membership:
         else:
             self._problem = None
         was_slow = time.monotonic() - began > self._timeouts.team_rules_after_silence
-        # A quick failure, such as a refused connection, delays nobody, and is no silence.
-        self._is_silent = was_slow and not self._client.is_connected
+        # A quick failure, such as a refused connection, delays nobody, so it does not count.
+        self._is_unresponsive = was_slow and not self._client.is_connected
         self._asked_at = time.time()
 
     async def _update(self, news: RulesAnswer | None) -> None:

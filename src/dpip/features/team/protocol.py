@@ -28,7 +28,7 @@ MAX_REQUEST = 2**20
 MAX_COPIES = 200
 """Copies in a `CopiesReport`, so that it fits into a request."""
 HOLD = 15.0
-"""Seconds for which `AwaitNews` is held. Proxies and NAT drop silent connections in the end."""
+"""Seconds for which `AwaitNews` is held. Proxies and NAT drop idle connections in the end."""
 MAX_UNPACKED = 2**28
 """Bytes of an answer after decompression."""
 _PURPOSE = b"dpip-team\n"

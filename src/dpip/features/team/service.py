@@ -253,11 +253,11 @@ class TeamService(Service, Explainer):
         return await self._guard.holdings(subject)
 
     async def who_has(self, subject: str) -> dict[str, Any]:
-        """Return the copies here and at the members of this node's team, and who was silent."""
+        """Return the copies here and at the members of this node's team, and who did not answer."""
         wanted = Subject.parse(subject)
         of_members = await self.members.who_has(str(wanted))
         answers = {f"member {name}": answer for name, answer in of_members.items()}
-        silent = {who: answer for who, answer in answers.items() if isinstance(answer, str)}
+        unanswered = {who: answer for who, answer in answers.items() if isinstance(answer, str)}
         answers = {"": await self._guard.holdings(wanted), **dict(sorted(answers.items()))}
         copies = [
             {**msgspec.structs.asdict(holding), "url": who}
@@ -265,7 +265,11 @@ class TeamService(Service, Explainer):
             if not isinstance(answer, str)
             for holding in answer
         ]
-        return {"copies": copies, "answered": len(answers) - len(silent), "unanswered": silent}
+        return {
+            "copies": copies,
+            "answered": len(answers) - len(unanswered),
+            "unanswered": unanswered,
+        }
 
     def improve(self, refusal: Refusal) -> Refusal:
         """Return the refusal of one of the team's names, with what to do about it."""

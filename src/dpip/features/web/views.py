@@ -50,7 +50,7 @@ _NAMES = (
 """All characters of project names sort between "!" and "~"."""
 MAX_ROWS = 500
 """Members, or rules of one kind, on the page about the team."""
-COUNT_PAUSE = 50
+COUNT_INTERVAL_FACTOR = 50
 """Counting a mirror's files scans the catalog; the result is kept this many times as long."""
 
 
@@ -184,7 +184,7 @@ class Views:
         began = time.monotonic()
         if self._coverage is None or self._coverage[0] < began:
             counted = queue.coverage(self._catalog)
-            self._coverage = began + (time.monotonic() - began) * COUNT_PAUSE, counted
+            self._coverage = began + (time.monotonic() - began) * COUNT_INTERVAL_FACTOR, counted
         failing = queue.SyncQueue(self._catalog).failing(PAGE_SIZE)
         return {"coverage": self._coverage[1], "failing": failing}
 

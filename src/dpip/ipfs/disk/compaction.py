@@ -49,7 +49,7 @@ def compact(
     store: DiskBlockstore,
     *,
     dead: float = DEAD,
-    pause: float = 0.0,
+    delay: float = 0.0,
     progress: Callable[[int, int], object] = lambda *_: None,
 ) -> CompactionResult:
     """Rewrite all packs with enough unused space.
@@ -60,7 +60,7 @@ def compact(
     Args:
         store: It may be in use meanwhile.
         dead: The share of a pack, from 0 to 1, that must be unused.
-        pause: Seconds to sleep between steps, so that other writers get their turn.
+        delay: Seconds to sleep between steps, so that other writers get their turn.
         progress: Called with the estimated number of bytes to copy, and the number copied.
     """
     result = CompactionResult()
@@ -73,7 +73,7 @@ def compact(
         while (step := _move(store, pack)) is not None:
             written, copied = written + step, copied + step
             progress(max(total, copied), copied)
-            time.sleep(pause)
+            time.sleep(delay)
         with store.index.write() as db:
             if db.execute("SELECT 1 FROM frames WHERE pack = ?", (pack,)).fetchone():
                 continue

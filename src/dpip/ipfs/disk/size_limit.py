@@ -207,7 +207,7 @@ def enforce_limit(
     keep: float = KEEP,
     settled: float = SETTLED,
     grace: float = GRACE,
-    pause: float = 0.0,
+    delay: float = 0.0,
     stop: Callable[[], bool] = lambda: False,
     progress: Callable[[int, int, str], object] = lambda *_: None,
 ) -> LimitResult:
@@ -224,7 +224,7 @@ def enforce_limit(
         keep: Seconds for which an archive stays after its last use.
         settled: Replaces `grace` for the blocks of the removed archives.
         grace: Seconds for which a new block is kept without a pin, so that imports can finish.
-        pause: Seconds to sleep between the steps of `compact`.
+        delay: Seconds to sleep between the steps of `compact`.
         stop: Called between archives; returns True to end early.
         progress: As for `collect`.
     """
@@ -243,7 +243,7 @@ def enforce_limit(
     collect(archives, grace=grace, settled=made.blocks, settled_grace=settled, progress=progress)
     if not stop():
         progress(0, 0, "compacting")
-        compact(archives.store, dead=DEAD, pause=pause)
+        compact(archives.store, dead=DEAD, delay=delay)
     after = store_size(archives)
     return LimitResult(removed, before - after, after, made.protected)
 

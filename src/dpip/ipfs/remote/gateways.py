@@ -274,7 +274,7 @@ class GatewayBlockstore(Blockstore):
 def in_thread(work: Callable[[], T]) -> Future[T]:
     """Start a request in a thread that nobody has to wait for.
 
-    In a pool, a silent server would occupy all threads, and delay the end of the process.
+    In a pool, an unresponsive server would occupy all threads, and delay the end of the process.
 
     Args:
         work: Starts at once, and cannot be cancelled. The future gets its result or its exception.

@@ -161,13 +161,13 @@ def _cookie_key(request: ToolRequest, cookie: str) -> int:
 
 
 class _ToolIndexClient(IndexClient):
-    """For a file whose host has been silent for a while, raises an error that no tool retries."""
+    """For a file whose host has been unresponsive for a while, raises an error that no tool retries."""
 
     def __init__(
         self, url: str, transport: AsyncTransport, health: HostHealth, settings: Settings
     ) -> None:
-        size, pause = settings.page_size_limit, settings.timeouts.index_retry
-        super().__init__(url, transport=transport, max_page_size=size, retry_pause=pause)
+        size, delay = settings.page_size_limit, settings.timeouts.index_retry
+        super().__init__(url, transport=transport, max_page_size=size, retry_delay=delay)
         self.health = health
         self.requested = url
         """The tool's URL. Its query may be a newer signature or a token, so it is never stored."""
@@ -181,7 +181,7 @@ class _ToolIndexClient(IndexClient):
         return await super().read_tail(self._as_requested(url), length)
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
-        if self.health.is_silent(patient=True):
+        if self.health.is_unresponsive(patient=True):
             # Peers may have the file, and the tool must not wait for a time-out first.
             raise NoResponse(f"{origin(self.requested)[1]} does not respond", retry_after=0)
         return await super().read_range(self._as_requested(url), offset, length)
@@ -193,7 +193,7 @@ class _ToolIndexClient(IndexClient):
         health = self.health
         name = filename_in(url)
         lost = NotStored(f"{name} is not stored, and its host does not respond", hint=_HINT)
-        if health.is_silent(patient=True):
+        if health.is_unresponsive(patient=True):
             raise lost
         async with contextlib.AsyncExitStack() as stack:
             began = time.monotonic()

@@ -98,7 +98,7 @@ class RelayedJson:
     async def _hosts_answer(self, request: ToolRequest) -> PageResponse | None:
         """Return the host's response; None if it is down."""
         health = self._connections.health(request)
-        if self._index.upstream.is_offline or health.is_silent(patient=True):
+        if self._index.upstream.is_offline or health.is_unresponsive(patient=True):
             return None
         asking = asyncio.create_task(self._connections.page(request))
         try:

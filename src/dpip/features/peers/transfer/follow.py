@@ -142,7 +142,7 @@ class Follower(BlobReader):
         As a last resort, peers that have failed before are asked too, but only for a whole copy.
         """
         if last_resort:
-            # Upstream has failed, so it is worth greeting the silent peers again.
+            # Upstream has failed, so it is worth greeting the unresponsive peers again.
             await self._network.wait_for_all()
         else:
             # A node that has just started for this install knows no peers yet.

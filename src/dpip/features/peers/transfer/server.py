@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 MIN_PIECE = 2**20
 MAX_PIECE = 2**23
-PAUSES = (0.01, 0.02, 0.04, 0.08, 0.1, 0.1, 0.15)
+DELAYS = (0.01, 0.02, 0.04, 0.08, 0.1, 0.1, 0.15)
 """Seconds between checks while a request waits for a piece."""
 
 
@@ -194,12 +194,12 @@ class PeerServer:
         return _piece(request, file, (content.stage, content.available()), is_local=True)
 
     async def _wait_for_piece(self, content: SharedContent, offset: int) -> None:
-        for pause in PAUSES:
+        for delay in DELAYS:
             has_ended = content.id.path not in self._contents
             has_piece = content.available() >= offset + MIN_PIECE
             if has_ended or has_piece:
                 return
-            await asyncio.sleep(pause)
+            await asyncio.sleep(delay)
 
     async def _stored(self, request: Request, knows: KnowsKey) -> Response | None:
         prefix = request["path"][-PREFIX_LENGTH:]
