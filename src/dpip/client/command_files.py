@@ -174,7 +174,7 @@ def _is_device(path: Path) -> bool:
 
 
 def _names(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield the arguments that may be files of a command. An argument may be a command too, for `sh -c`."""
+    """Yield the arguments that may be files. An argument may be a command too, for `sh -c`."""
     for argv in (command, " ".join(command).split()):
         for before, arg in pairwise(("", *argv)):
             if attached := _OPTION_WITH_VALUE.fullmatch(arg):

@@ -88,7 +88,7 @@ _KNOWN: dict[str, type[DpipError]] = {
 }
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 HEALTH_TIMEOUT = 20.0
-"""Seconds after which a node counts as unresponsive: on a busy machine, it may stall for several."""
+"""Seconds until a node counts as unresponsive: on a busy machine, it may stall for several."""
 _RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
 """How `start` has always begun the arguments of a node."""
 _HARMLESS = frozenset({"home", "port", "name", "log_level", "cache_extra_indexes"})

@@ -171,9 +171,9 @@ def _shell_commands(text: str) -> list[list[str]]:
     try:
         arguments = list(lexer)
     except ValueError:
-        # A quote is not closed. The argument may be no script at all, but a text such as "it's done".
+        # A quote is not closed. The argument may be no script, but a text such as "it's done".
         arguments = text.split()
-    # The lexer joins adjacent punctuation, so `(a); b` has the argument `);`.
+    # The lexer joins adjacent punctuation, so `(a); b` has the token `);`.
     groups = groupby(arguments, lambda arg: bool(re.fullmatch(r"[;&|\n]+", arg.strip("()"))))
     return [list(group) for is_separator, group in groups if not is_separator]
 
@@ -192,8 +192,8 @@ def _in_arguments(arguments: Sequence[str]) -> Iterator[PipOption]:
     for before, arg in pairwise(arguments[start:]):
         if not arg.startswith("-") or _SAFE_LETTERS.fullmatch(arg):
             continue
-        # In `-C --build-option=x`, the second argument is for the build backend. But `before` may be a
-        # value itself, as in `--log -C --proxy=URL`, so what looks like a bypass always counts.
+        # In `-C --build-option=x`, the second argument is for the build backend. But `before` may
+        # be a value itself, as in `--log -C --proxy=URL`, so what looks like a bypass counts.
         looks_like_bypass = arg.startswith(("--pro", "--no-pro"))
         if before in _FOR_BUILDS and not looks_like_bypass:
             continue

@@ -515,7 +515,7 @@ def _log_sources(request: FileRequest, transfer: FileTransfer) -> None:
 
 
 def _origin_id(record: FileRecord) -> str:
-    """Return what the downloads have in common that ask their origin in turns, and back off together.
+    """Return the key shared by downloads that ask their origin in turns and back off together.
 
     Without a page, the caller chooses the hash. Each made-up one would be another download.
     """

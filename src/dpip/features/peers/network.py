@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 LAN_HASTE = 3
-"""How many times sooner a peer on a LAN is given up. An unresponsive laptop is probably closed, an unresponsive
-server busy."""
+"""How many times sooner a peer on a LAN is given up. An unresponsive laptop is probably closed,
+an unresponsive server busy."""
 REFRESH_INTERVAL = 0.25
 SEARCH_INTERVAL = 15.0
 

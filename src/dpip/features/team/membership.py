@@ -7,8 +7,8 @@ gone. The last rules hold until newer ones arrive. If those cannot be stored, no
 
 Away from the office, the team's node often does not refuse a connection: the packets are just
 dropped. Then each request of an install would wait for a time-out. So after one such wait the node
-counts as *unresponsive*. It is then asked less often and waited for only briefly, until it answers again
-or the machine has slept.
+counts as *unresponsive*. It is then asked less often and waited for only briefly, until it answers
+again or the machine has slept.
 """
 
 from __future__ import annotations

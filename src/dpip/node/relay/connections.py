@@ -161,7 +161,7 @@ def _cookie_key(request: ToolRequest, cookie: str) -> int:
 
 
 class _ToolIndexClient(IndexClient):
-    """For a file whose host has been unresponsive for a while, raises an error that no tool retries."""
+    """For a file whose host stays unresponsive, raises an error that no tool retries."""
 
     def __init__(
         self, url: str, transport: AsyncTransport, health: HostHealth, settings: Settings
