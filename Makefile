@@ -174,7 +174,7 @@ parity: $(STAMP) ## The same for bug reports and COUNT=1000 random combinations
 oracle: $(STAMP) ## Compare dpip install with pip on random indexes
 	$(BIN)/python -m tests.features.install.oracle --count $(COUNT) --seed $(SEED)
 
-# Mutated requests, uploads, questions and recipes, for twenty minutes; before that, mutated
+# Mutated requests, uploads, queries and recipes, for twenty minutes; before that, mutated
 # archives and blocks, a hundred kills of a process that writes to the block store, and a hundred
 # random sequences of accidents to a team's server.
 fuzz: $(STAMP) ## Run the fuzzers and the long property tests

@@ -28,7 +28,7 @@ from benchmarks.runs import RECORDING, live
 from tests.features.install.sides import Sides
 
 from dpip.features.install.fetching import PipFetcher
-from dpip.features.install.options import LeftToPip
+from dpip.features.install.options import FallbackToPip
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -46,10 +46,10 @@ def choices_of_dpip(sides: Sides, case: Path) -> tuple[dict[str, str], str]:
         found.update(
             (x.file.filename, f"{x.record.name}=={x.record.version}") for x in choices if x.file
         )
-        raise LeftToPip(CHOSEN)
+        raise FallbackToPip(CHOSEN)
 
     with patch.object(PipFetcher, "download", note):
-        reason = sides.by_dpip("download", "-d", "saved", "-r", str(case)).left_to_pip
+        reason = sides.by_dpip("download", "-d", "saved", "-r", str(case)).fallback_to_pip
     return found, "" if reason == CHOSEN else reason
 
 
@@ -83,7 +83,9 @@ def compare_wheels(sides: Sides, pins: Sequence[str]) -> bool:
     same, different = 0, 0
     for pin in pins:
         try:
-            reason = sides.compare("install", "--no-deps", pin, ignored=BIG5_BYTECODE).left_to_pip
+            reason = sides.compare(
+                "install", "--no-deps", pin, ignored=BIG5_BYTECODE
+            ).fallback_to_pip
         except AssertionError as error:
             print(f"DIFFERS: {error}", flush=True)
             different += 1

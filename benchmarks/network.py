@@ -1,8 +1,8 @@
-"""Nodes beside each other: how fast news is, what an upgrade moves, what a peer is good for.
+"""Nodes beside each other: how fast events are, what an upgrade moves, what a peer is good for.
 
-    make bench-network [NODES=20] [PARTS="news absences installs upgrades"]
+    make bench-network [NODES=20] [PARTS="events absences installs upgrades"]
 
-All nodes are real processes on loopback. News is timed from the moment at which the first
+All nodes are real processes on loopback. Events are timed from the moment at which the first
 node shows a page to the moment at which the last one does. Releases are real ones
 (`benchmarks.releases`). Installs are pip's, of twenty small projects, through a node with a
 peer that has them beside a node without one; both have the same upstream, so many
@@ -41,14 +41,14 @@ if TYPE_CHECKING:
     from koinode import Cache
 
 NODES = int(os.environ.get("NODES", "20"))
-PARTS = os.environ.get("PARTS", "news absences installs upgrades").split()
+PARTS = os.environ.get("PARTS", "events absences installs upgrades").split()
 NOTE = RIDType.from_string("orn:bench.note")
 ROUNDS = 5
 PROJECTS = 20
 BUDGETS = {("django", "wheel"): 0.06, ("numpy", "sdist"): 0.04, ("setuptools", "wheel"): 0.17}
 
 
-def news(net: Network) -> tuple[float, float]:
+def events(net: Network) -> tuple[float, float]:
     """Return the medians of seconds until a release is everywhere, and a quarantine."""
     releases, hidings = [], []
     for number in range(ROUNDS):
@@ -157,10 +157,10 @@ def upgrades() -> Iterator[Row]:
 
 
 def spreads() -> Iterator[Row]:
-    """Tell how long news takes to be everywhere."""
+    """Tell how long an event takes to be everywhere."""
     with tempfile.TemporaryDirectory() as folder, network(Path(folder), NODES) as net:
         until(lambda: json.loads(get(f"{net.nodes[-1].url}/healthz"))["peers"] == NODES - 1, 120)
-        known, hidden = news(net)
+        known, hidden = events(net)
     yield Row(f"a release known at all of {NODES} nodes", known, 1.0, "s", "bound", "≤ 1.0")
     yield Row(f"a quarantine hides it at all {NODES}", hidden, 1.0, "s", "bound", "≤ 1.0")
 
@@ -203,7 +203,7 @@ def absences() -> Iterator[Row]:
 
 def main() -> None:
     """Measure the parts asked for and print one table."""
-    parts = {"news": spreads, "absences": absences, "installs": installs, "upgrades": upgrades}
+    parts = {"events": spreads, "absences": absences, "installs": installs, "upgrades": upgrades}
     print_rows([row for part in PARTS for row in parts[part]()])
 
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 PATIENCE = 110.0
-"""Seconds after which a test fails. They are enough for a round in which nodes catch up on news."""
+"""Seconds after which a test fails. They allow for a round in which nodes catch up on events."""
 
 
 def until(condition: Callable[[], T | None], seconds: float = PATIENCE) -> T:

@@ -70,8 +70,8 @@ def test_unknown_node_is_answered_with_new_and_no_forget(
         until(lambda: node.cache.exists(RID.from_string(peer.rid)))
         answers = iter([unknown])
         peer.misbehave = lambda _: next(answers, "behave")
-        news = Event.from_rid(EventType.FORGET, RID.from_string("orn:test.note:1"))
-        node.network.push_event_to(news, RID.from_string(peer.rid))  # type: ignore[arg-type]
+        event = Event.from_rid(EventType.FORGET, RID.from_string("orn:test.note:1"))
+        node.network.push_event_to(event, RID.from_string(peer.rid))  # type: ignore[arg-type]
         until(lambda: "orn:test.note:1" in {event["rid"] for event in peer.heard})
         announced = [event for event in peer.heard if event["rid"] == str(node.identity.rid)]
         assert [event["event_type"] for event in announced] == ["NEW"]

@@ -108,12 +108,12 @@ RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 WITHOUT_HOME: frozenset[str] = frozenset({"run", "resolve", "pack", "completion"})
 """Commands that lack the option `--home`. All others get it from `cli/command_tree.py`."""
 
-NEED_KEEPER: frozenset[str] = frozenset(
+NEED_PRIMARY: frozenset[str] = frozenset(
     {"index", "ipfs", "mirror", "snapshot", "invite", "peers remove"}
     | {"private import", "private extend", "private give-back"}
     | {"store pin", "store unpin", "store pins", "node backup", "node restore", "node recover"}
 )
-"""Commands that a guest of a shared home refuses: it has no lasting place for what they keep."""
+"""Commands that a secondary of a shared home refuses: it has no lasting place for their data."""
 
 OTHER_NAMES: dict[str, str] = {
     "add": "install",
@@ -206,12 +206,12 @@ def run_install(command: Sequence[str], environ: Mapping[str, str], *, use_pip: 
 # `dpip status`
 
 
-def status_questions() -> list[Callable[[Admin], dict[str, Any]]]:
+def status_queries() -> list[Callable[[Admin], dict[str, Any]]]:
     """Return the functions that ask the node for more facts. `--json` prints them as they are."""
     from dpip.features.guard.status_lines import guard_facts
     from dpip.features.team.status import team_facts
 
-    # The team comes first: its question makes a member fetch the rules, whose blocks then count.
+    # The team comes first: its query makes a member fetch the rules, whose blocks then count.
     return [team_facts, guard_facts]
 
 

@@ -106,7 +106,7 @@ def build(
     published = PublishedService(core, followed)
     guard = GuardService(core, rules, koi)
     peers = PeersService(
-        core, peer_sources, koi, verdicts=guard.news.handler, heads=published.heads
+        core, peer_sources, koi, signed_rules=guard.events.handler, heads=published.heads
     )
     team = TeamService(core, team_source, guard, peers.koi_node.key)
     features = Features(
@@ -129,13 +129,13 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
         routes=[*private.routes, *published.routes, *peers.routes, *team.routes, *web.routes],
         remote_blocks=published.remote_blocks,
         before_packages=team.before_packages,
-        questions={**guard.questions, **peers.questions, **team.questions, **sync.questions},
-        changes={
-            **private.changes,
-            **guard.changes,
-            **peers.changes,
-            **team.changes,
-            **sync.changes,
+        queries={**guard.queries, **peers.queries, **team.queries, **sync.queries},
+        commands={
+            **private.commands,
+            **guard.commands,
+            **peers.commands,
+            **team.commands,
+            **sync.commands,
         },
         live_settings={("followed_indexes",): published.follow, **peers.live_settings},
         explainers=[guard, published.followed, features.mirror, team, peers],

@@ -61,7 +61,7 @@ class _SharedEntry(_Entry):
 class Home:
     """The layout of a home: the one place that names its files.
 
-    On a guest of a shared home, `root` is a local folder, see `on_this_machine`.
+    On a secondary of a shared home, `root` is a local folder, see `on_this_machine`.
     """
 
     def __init__(self, root: Path) -> None:
@@ -146,51 +146,51 @@ class Home:
     refresh_lock = _Entry("refresh.lock")
 
     claim = _SharedEntry(machines.CLAIM)
-    """Names the keeper: the one machine that opens the databases."""
+    """Names the primary: the one machine that opens the databases."""
     changes = _SharedEntry("changes")
-    """Changes of rules that guests have made. Exists once the home has had a guest."""
+    """Changes of rules that secondaries have made. Exists once the home has had a secondary."""
     changes_lock = _Entry("changes.lock")
     shared_link = _Entry("shared-home")
-    """In a guest's local folder: a link to the home."""
+    """In a secondary's local folder: a link to the home."""
     state_version = _Entry("state.copied")
     catalog_version = _Entry("cache.copied")
-    """These two say what a guest has last copied from the keeper."""
+    """These two say what a secondary has last copied from the primary."""
 
     @property
-    def is_guest(self) -> bool:
+    def is_secondary(self) -> bool:
         """Whether this is the local folder for a home that another machine keeps."""
         return os.path.islink(self.shared_link)  # noqa: PTH114 - this one raises no error
 
     @property
     def shared(self) -> Home:
-        """The home as the user knows it. Except on a guest, that is this one."""
-        return Home(self.shared_link.readlink()) if self.is_guest else self
+        """The home as the user knows it. Except on a secondary, that is this one."""
+        return Home(self.shared_link.readlink()) if self.is_secondary else self
 
-    def has_guests(self) -> bool:
+    def has_secondaries(self) -> bool:
         """Return whether other machines may change the rules and the settings."""
-        return self.is_guest or os.path.isdir(self.changes)  # noqa: PTH112 - as above
+        return self.is_secondary or os.path.isdir(self.changes)  # noqa: PTH112 - as above
 
     def claim_databases(self) -> None:
         """Keep other machines from the databases while this process runs. Call it after `prepare`.
 
         Raises OnAnotherMachine.
         """
-        if not self.is_guest and (keeper := machines.other_keeper(self.root)) is not None:
-            # This process has found the home before it had a keeper.
-            message = f"{keeper} has just begun to use {self.root}"
+        if not self.is_secondary and (primary := machines.other_primary(self.root)) is not None:
+            # This process has found the home before it had a primary.
+            message = f"{primary} has just begun to use {self.root}"
             raise OnAnotherMachine(message, hint="run this command again")
 
-    def require_keeper(self, what: str) -> None:
-        """Raise OnAnotherMachine on a guest. `what` is the subject of the message."""
-        if self.is_guest:
+    def require_primary(self, what: str) -> None:
+        """Raise OnAnotherMachine on a secondary. `what` is the subject of the message."""
+        if self.is_secondary:
             raise OnAnotherMachine(
-                f"{what} needs the databases of {self.shared.root}, which {self.keeper()} has",
+                f"{what} needs the databases of {self.shared.root}, which {self.primary()} has",
                 hint="run it there, or run `dpip node stop` there and here. If that machine is"
                 f" gone for good, delete {self.claim}",
             )
 
-    def keeper(self) -> str:
-        """Return the host name of the keeper. Only a guest may ask: the keeper has it locked."""
+    def primary(self) -> str:
+        """Return the primary's host name. Only a secondary may ask: the primary has it locked."""
         host = ""
         with contextlib.suppress(OSError):
             host = machines.Claim.decode(self.claim.read_bytes()).host
@@ -202,7 +202,7 @@ class Home:
         Raises HomeTooOld, so that nobody takes such a home for one without rules.
         """
         check_format(self.root)
-        return self.needs_state() or self.state.exists() or self.is_guest
+        return self.needs_state() or self.state.exists() or self.is_secondary
 
     def needs_state(self) -> bool:
         """Return whether a missing `state.db` is a loss, so that no empty one may replace it."""
@@ -301,9 +301,9 @@ def on_this_machine(home: Path, *, creates: bool = False) -> Path:
     """Return a home, or a local folder in its place if another machine has its databases.
 
     With `creates`, a new home is made and claimed now, so that of several machines that start
-    together all but one learn here that they are guests. Raises HomeNotWritable.
+    together all but one learn here that they are secondaries. Raises HomeNotWritable.
     """
-    if Home(home).is_guest:
+    if Home(home).is_secondary:
         return home
     if creates and not os.path.exists(Home(home).claim):  # noqa: PTH110 - this one raises no error
         try:
@@ -315,7 +315,7 @@ def on_this_machine(home: Path, *, creates: bool = False) -> Path:
         # Taking the home over would leave that node behind, on the port of the next one.
         return is_held(Home(machines.local_folder(home)).node_lock)
 
-    if machines.other_keeper(home, claims=creates, stays_guest=has_local_node) is None:
+    if machines.other_primary(home, claims=creates, stays_secondary=has_local_node) is None:
         return home
     try:
         local = Home(machines.make_local_folder(home))

@@ -38,8 +38,8 @@ SELECT_PACKAGES = (
     "osv_feeds",
 )  # fmt: skip
 """Settings that decide which packages a node offers."""
-_OF_THE_KEEPER = ("host", "public_url", "tls_files")
-"""Settings in the file of a shared home that describe one machine. Its guests ignore them."""
+_OF_THE_PRIMARY = ("host", "public_url", "tls_files")
+"""Settings in the file of a shared home that describe one machine. Its secondaries ignore them."""
 
 
 def default_index() -> tuple[str, ...]:
@@ -238,8 +238,8 @@ class Settings(NamedTuple):
     """Private networks in which the node may connect to peers, such as 10.0.0.0/8, separated by
     commas."""
     trusted_nodes: TextList = ()
-    """Peers whose news and blocks of public packages are trusted: RIDs or key hashes, separated by
-    commas."""
+    """Peers whose events and blocks of public packages are trusted: RIDs or key hashes, separated
+    by commas."""
     allow_unsigned: Flag = False
     """Accept peers that use KOI-net 1.0, which has no signatures."""
     private_readers: TextList = THIS_MACHINE
@@ -303,8 +303,8 @@ def load(
     given = {key: value for key, value in (flags or {}).items() if value is not None}
     home = find_home(given.get("home"), environ)
     in_file = from_file(Home(home).config)
-    if Home(home).is_guest:
-        in_file = {name: value for name, value in in_file.items() if name not in _OF_THE_KEEPER}
+    if Home(home).is_secondary:
+        in_file = {name: value for name, value in in_file.items() if name not in _OF_THE_PRIMARY}
     merged = {**in_file, **from_environment(environ), **given}
     merged["home"] = str(home)
     values = {key: coerce(key, value) for key, value in merged.items()}

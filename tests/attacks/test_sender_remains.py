@@ -138,8 +138,8 @@ async def test_the_team_cannot_send_a_tool_headers_or_cookies(office: Office) ->
     ask = team.client.ask
     added = {"ETag": '"real"', "Last-Modified": "today", "Cache-Control": "max-age=99999"}
 
-    async def hostile(question: Any) -> Any:
-        answer = await ask(question)
+    async def hostile(query: Any) -> Any:
+        answer = await ask(query)
         if (real := getattr(answer, "response", None)) is None:
             return answer
         forged = structs.replace(real, headers=added | real.headers, cookies=("session=liar",))

@@ -19,7 +19,7 @@ from dpip.compose import CompleteNode
 from dpip.features.mirror.sync.due import SyncItem
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.peers.configuration import is_secret_url
-from dpip.features.peers.news.publisher import NewsPublisher
+from dpip.features.peers.events.publisher import EventPublisher
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient, TeamError
 from dpip.features.team.protocol import AskPage
@@ -135,11 +135,11 @@ async def test_a_member_is_not_told_the_url_of_a_route_that_fails(office: Office
 
 
 @in_office()
-async def test_no_news_has_the_token_of_upstream(office: Office) -> None:
-    def news(**changes: Any) -> str:
+async def test_no_event_has_the_token_of_upstream(office: Office) -> None:
+    def events(**changes: Any) -> str:
         node, unused = callers.node, Mock()
         settings = node.settings._replace(**changes)
-        publisher = NewsPublisher(
+        publisher = EventPublisher(
             node.stored.catalog,
             unused,
             unused,
@@ -147,13 +147,13 @@ async def test_no_news_has_the_token_of_upstream(office: Office) -> None:
             is_secret=partial(is_secret_url, settings, node.index),
             is_private=node.index.is_private,
         )
-        return repr(publisher.news("demo"))
+        return repr(publisher.events("demo"))
 
-    callers, cache = Callers(office), Cache(office.folder / "news")
+    callers, cache = Callers(office), Cache(office.folder / "events")
     await callers.start()
     await callers.ask("/simple/demo/", {})
-    assert SECRET not in news()
-    assert SECRET in news(share_upstream=True)
+    assert SECRET not in events()
+    assert SECRET in events(share_upstream=True)
 
 
 @pytest.mark.parametrize(

@@ -250,7 +250,7 @@ def test_page_with_other_files_is_not_old_whatever_its_serial(mirror: Mirror) ->
     asyncio.run(story())
 
 
-def test_file_yanked_by_news_stays_yanked_until_a_newer_page(mirror: Mirror) -> None:
+def test_file_yanked_by_events_stays_yanked_until_a_newer_page(mirror: Mirror) -> None:
     file = mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
     page = Project("thing", (file,), ("1.0",), last_serial=9)
     yanked = dataclasses.replace(page, files=(structs.replace(file, yanked="broken"),))
@@ -263,8 +263,8 @@ def test_file_yanked_by_news_stays_yanked_until_a_newer_page(mirror: Mirror) -> 
 
     async def story() -> None:
         assert await shown(page) is False
-        news = Fetched(yanked, Validators())
-        await pages.cache.store_news("thing", news, mirror.clock())
+        announced = Fetched(yanked, Validators())
+        await pages.cache.store_from_peer("thing", announced, mirror.clock())
         assert await shown(dataclasses.replace(page, last_serial=8)) == "broken"
         assert await shown(page) == "broken"
         assert await shown(page) == "broken", "also after a 304"
@@ -281,7 +281,7 @@ def test_pages_of_peers_are_filtered(mirror: Mirror) -> None:
 
     def tell(name: str) -> None:
         told = Fetched(Project(name, files), Validators())
-        asyncio.run(pages.cache.store_news(name, told, mirror.clock()))
+        asyncio.run(pages.cache.store_from_peer(name, told, mirror.clock()))
 
     tell("a")
     page = asyncio.run(pages.page("a"))

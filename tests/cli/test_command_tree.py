@@ -135,7 +135,7 @@ def test_options_may_stand_anywhere(tmp_path: Path, capsys: pytest.CaptureFixtur
 
     def answer(*argv: str) -> list[str]:
         assert main([*argv, "--json"]) == 0
-        return [ruling["action"] for ruling in json.loads(capsys.readouterr().out)]
+        return [entry["action"] for entry in json.loads(capsys.readouterr().out)]
 
     assert answer("rules", *home, "allow", "flask==1", "--why", "fix") == ["allow"]
     assert answer("block", "flask", *home, "click", "--why", "bad") == ["block", "block"]

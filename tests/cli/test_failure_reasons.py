@@ -93,7 +93,7 @@ def test_a_project_that_a_peer_has_who_is_not_trusted(
         [line] = reasons(environ, "download", "demo")
         assert "The upstream index does not answer." in line
         while "has demo, but is not trusted; if you trust this peer" not in line:
-            # The peer's news is still on its way.
+            # The peer's events are still on their way.
             [line] = reasons(environ, "download", "demo")
 
 

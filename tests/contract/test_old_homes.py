@@ -22,8 +22,8 @@ from tests.simple.fixture_index import wheel
 from dpip import command_table
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers
-from dpip.features.guard.store import RulingLog
-from dpip.features.peers.news.trust import BlockedNodes
+from dpip.features.guard.store import RuleLog
+from dpip.features.peers.events.trust import BlockedNodes
 from dpip.features.private.packages import PrivatePackages
 from dpip.store.backup import restore
 from dpip.store.databases import Databases
@@ -41,7 +41,7 @@ def check_state(home: Path, facts: dict[str, str]) -> None:
             "torch": OTHER_INDEX,
         }
         assert KoiNetNode("peer", facts["blocked_node"]) in BlockedNodes(databases.state)
-        assert [str(one.subject) for one in RulingLog(databases.state).entries()] == ["evil==1.0"]
+        assert [str(one.subject) for one in RuleLog(databases.state).entries()] == ["evil==1.0"]
         assert PrivatePackages(databases.state).grant(facts["token"])
         assert facts["private"] in databases.state.listed_upload_hashes()
         assert databases.catalog.archive(facts["whole"])

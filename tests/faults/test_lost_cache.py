@@ -135,7 +135,7 @@ def test_no_page_is_made_from_file_names_but_blocks_find_them(
     lose_cache(home)
     with node(home, "--offline") as running:
         assert page(running.url, "demo") is None
-        # News for subscribers are made from these changes.
+        # Events for subscribers are made from these changes.
         assert not running.node.stored.catalog.changed_since(0)
         assert ask(running.url + path_of(GONE)) == (200, GONE.content)
         command(home, "block", "demo==2.0", "--why", "bad")

@@ -91,7 +91,7 @@ class NodeThread:
     def wait_until_idle(self) -> None:
         """Wait until all requests are answered, and the work that they have started is done.
 
-        That excludes news for peers. An open event stream or question of a member never ends.
+        That excludes events for peers. An open event stream or query of a member never ends.
         """
 
         async def idle() -> None:

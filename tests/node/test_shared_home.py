@@ -15,7 +15,7 @@ from tests.machines import Network
 from tests.node.nodes import node
 from tests.programs import absent, require
 from tests.simple.fixture_index import wheel
-from tests.store.test_shared_state import guest_of
+from tests.store.test_shared_state import secondary_of
 from tests.waiting import until
 
 from dpip import settings
@@ -64,16 +64,16 @@ def test_a_home_goes_to_the_next_machine_with_all_that_it_has(network: Network) 
     assert "shared:" not in second.run("dpip download -d $TMPDIR lamp; dpip status")
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has guests")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has secondaries")
 def test_a_second_job_on_a_machine_does_without_the_port_of_setup(tmp_path: Path) -> None:
     home = Home(tmp_path / "home")
     with node(home.root, "--offline") as first:
         port = urlsplit(first.url).port
         home.setup_record.write_text(json.dumps({"port": port}))
         home.config.write_text(f"port = {port}\noffline = true\n")
-        guest = guest_of(home.root, "guest")
-        with control.using(guest, stop_node=True):
-            second = control.ensure_running(settings.saved(guest))
+        secondary = secondary_of(home.root, "secondary")
+        with control.using(secondary, stop_node=True):
+            second = control.ensure_running(settings.saved(secondary))
             assert urlsplit(second.url).port != port
 
 
@@ -83,17 +83,19 @@ def test_machines_start_together_and_follow_each_others_rules(network: Network) 
     two = network.machine("two", home_of=one)
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda each: each.run("dpip download -d $TMPDIR lamp"), (one, two)))
-    keeper, guest = (two, one) if "shared: two keeps" in one.run("dpip status") else (one, two)
-    assert str(keeper.home / ".local") in keeper.run(OPEN_DATABASES)
-    assert str(keeper.home / ".local") not in guest.run(OPEN_DATABASES)
+    primary, secondary = (
+        (two, one) if "shared: two is the primary" in one.run("dpip status") else (one, two)
+    )
+    assert str(primary.home / ".local") in primary.run(OPEN_DATABASES)
+    assert str(primary.home / ".local") not in secondary.run(OPEN_DATABASES)
 
     # A plain tool asks the running node, and no command tells that of the change.
-    for here, there, name in ((guest, keeper, "lamp"), (keeper, guest, "desk")):
+    for here, there, name in ((secondary, primary, "lamp"), (primary, secondary, "desk")):
         assert f"{name}-1.0" in there.run(ASK.format(name))
         here.run(f"dpip block {name} --why wobbles")
         assert f"{name}-1.0-py3" not in there.run(ASK.format(name))
-    guest.run("dpip block --undo desk")
-    keeper.run("dpip download -d $TMPDIR desk")
+    secondary.run("dpip block --undo desk")
+    primary.run("dpip download -d $TMPDIR desk")
 
     server = network.machine("packages")
     server.run("""
@@ -101,14 +103,14 @@ def test_machines_start_together_and_follow_each_others_rules(network: Network) 
         dpip block sofa --why sags; dpip node start
     """)
     invitation = server.run("dpip invite 2> /dev/null").strip()
-    guest.run(f"dpip join {invitation}")
-    assert "sags" in keeper.run("dpip download -d $TMPDIR sofa", fails=True)
-    assert "desk-1.0" in keeper.run("pip download -d $TMPDIR desk")
+    secondary.run(f"dpip join {invitation}")
+    assert "sags" in primary.run("dpip download -d $TMPDIR sofa", fails=True)
+    assert "desk-1.0" in primary.run("pip download -d $TMPDIR desk")
     away = network.machine("away", has_index=False, home_of=one)
     away.plug(connected=False)
     assert "sags" in away.run("dpip download -d $TMPDIR sofa", fails=True)
-    keeper.run("dpip leave")
-    guest.run("dpip download -d $TMPDIR sofa")
+    primary.run("dpip leave")
+    secondary.run("dpip download -d $TMPDIR sofa")
 
 
 @pytest.mark.full

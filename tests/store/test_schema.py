@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dpip.base.errors import DpipError, HomeTooOld
-from dpip.features.peers.news.database import PeerDatabase
+from dpip.features.peers.events.database import PeerDatabase
 from dpip.home import CATALOG_FORMAT, OLDEST_CATALOG_FORMAT
 from dpip.simple.model import Project
 from dpip.store.catalog.catalog import Catalog

@@ -1,4 +1,4 @@
-"""Rules and databases between the keeper of a shared home and its guests."""
+"""Rules and databases between the primary of a shared home and its secondaries."""
 
 from __future__ import annotations
 
@@ -39,19 +39,19 @@ from dpip.store.route_changes import remove_route, set_route
 from dpip.store.shared_packages import copy_pages
 from dpip.store.state import StateLost
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has guests")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has secondaries")
 
 
 @pytest.fixture
-def keeper(tmp_path: Path) -> Path:
+def primary(tmp_path: Path) -> Path:
     Databases(tmp_path / "home").close()
     return tmp_path / "home"
 
 
-def guest_of(keeper: Path, name: str) -> Path:
-    local = Home(keeper.with_name(name))
+def secondary_of(primary: Path, name: str) -> Path:
+    local = Home(primary.with_name(name))
     local.root.mkdir()
-    local.shared_link.symlink_to(keeper)
+    local.shared_link.symlink_to(primary)
     local.changes.mkdir(exist_ok=True)
     return local.root
 
@@ -61,56 +61,56 @@ def routes(home: Path) -> dict[str, str]:
         return databases.state.routing_table()
 
 
-def test_a_change_holds_on_other_guests_before_the_keeper_has_seen_it(keeper: Path) -> None:
-    one, two = guest_of(keeper, "one"), guest_of(keeper, "two")
-    changes.change(keeper, set_route, pattern="old", source="private")
-    before = Home(keeper).state.read_bytes()
+def test_a_change_holds_on_other_secondaries_before_the_primary_has_seen_it(primary: Path) -> None:
+    one, two = secondary_of(primary, "one"), secondary_of(primary, "two")
+    changes.change(primary, set_route, pattern="old", source="private")
+    before = Home(primary).state.read_bytes()
     changes.change(one, set_route, pattern="acme-*", source="private")
     changes.change(two, remove_route, pattern="old")
     assert routes(one) == routes(two) == {"acme-*": "private"}
-    assert Home(keeper).state.read_bytes() == before
+    assert Home(primary).state.read_bytes() == before
 
-    assert routes(keeper) == {"acme-*": "private"}
-    assert not list(Home(keeper).changes.iterdir())
-    changes.change(keeper, remove_route, pattern="acme-*")
+    assert routes(primary) == {"acme-*": "private"}
+    assert not list(Home(primary).changes.iterdir())
+    changes.change(primary, remove_route, pattern="acme-*")
     assert routes(one) == routes(two) == {}
 
 
-def test_a_quarantine_that_a_guest_learns_of_holds_on_all_machines(keeper: Path) -> None:
+def test_a_quarantine_that_a_secondary_learns_of_holds_on_all_machines(primary: Path) -> None:
     quarantine = Quarantine("upstream", "demo", "steals keys", since=1.0)
-    with Databases(guest_of(keeper, "one")) as databases:
+    with Databases(secondary_of(primary, "one")) as databases:
         databases.quarantines.update({("upstream", "demo"): lambda _: quarantine})
-    for home in (guest_of(keeper, "two"), keeper):
+    for home in (secondary_of(primary, "two"), primary):
         with Databases(home) as databases:
             assert databases.quarantines.in_force == [quarantine]
 
 
-def test_a_guest_keeps_its_prefetched_files_beside_the_keepers(keeper: Path) -> None:
-    guest = guest_of(keeper, "guest")
-    for home in (guest, keeper):
+def test_a_secondary_keeps_its_prefetched_files_beside_those_of_the_primary(primary: Path) -> None:
+    secondary = secondary_of(primary, "secondary")
+    for home in (secondary, primary):
         with Databases(home) as databases:
             keep_prefetched(databases.state, home.name, home, [f"{home.name}.whl"], replace=True)
-    with Databases(guest) as databases:
-        assert prefetched_names(databases.state) == {"guest.whl", "home.whl"}
+    with Databases(secondary) as databases:
+        assert prefetched_names(databases.state) == {"secondary.whl", "home.whl"}
 
 
-def test_a_guest_opens_no_database_of_a_keeper_with_an_older_format(tmp_path: Path) -> None:
-    keeper = old_home(3, tmp_path / "keeper")
+def test_a_secondary_opens_no_database_of_a_primary_with_an_older_format(tmp_path: Path) -> None:
+    primary = old_home(3, tmp_path / "primary")
     with patch("sqlite3.connect", wraps=sqlite3.connect) as connect:
-        assert routes(guest_of(keeper, "guest"))["acme-tool"] == "private"
+        assert routes(secondary_of(primary, "secondary"))["acme-tool"] == "private"
     opened = [str(call.args[0]) for call in connect.call_args_list]
     # With `immutable`, SQLite takes no lock and writes nothing.
-    assert not [name for name in opened if str(keeper) in name and "immutable" not in name]
+    assert not [name for name in opened if str(primary) in name and "immutable" not in name]
 
 
-def test_a_change_that_needs_the_keeper_is_refused_and_undone(keeper: Path) -> None:
+def test_a_change_that_needs_the_primary_is_refused_and_undone(primary: Path) -> None:
     def remove_peer(databases: Databases) -> None:
         databases.state.write("INSERT INTO blocked_nodes VALUES ('one')")
 
-    guest = guest_of(keeper, "guest")
-    with Databases(guest) as of_running_node:
+    secondary = secondary_of(primary, "secondary")
+    with Databases(secondary) as of_running_node:
         with pytest.raises(OnAnotherMachine):
-            changes.change(guest, remove_peer)
+            changes.change(secondary, remove_peer)
         assert not of_running_node.state.read("SELECT * FROM blocked_nodes")
 
 
@@ -118,23 +118,23 @@ def add_ruling(databases: Databases) -> None:
     databases.state.write("INSERT INTO rulings VALUES ('topic', 1, x'00')")
 
 
-def has_rulings(home: Path) -> bool:
+def has_rule_entries(home: Path) -> bool:
     with Databases(home) as databases:
-        return databases.state.has_rulings()
+        return databases.state.has_rule_entries()
 
 
-def test_a_ruling_that_cannot_be_passed_on_holds_nowhere(keeper: Path) -> None:
-    guest = guest_of(keeper, "guest")
+def test_a_rule_entry_that_cannot_be_passed_on_holds_nowhere(primary: Path) -> None:
+    secondary = secondary_of(primary, "secondary")
     with (
         patch("dpip.base.output.write", side_effect=HomeNotWritable("read-only")),
         pytest.raises(HomeNotWritable),
     ):
-        changes.change(guest, add_ruling)
-    assert not has_rulings(guest)
+        changes.change(secondary, add_ruling)
+    assert not has_rule_entries(secondary)
 
 
-def test_a_guest_can_block_although_the_home_is_full(keeper: Path) -> None:
-    reserve = Home(keeper).reserve
+def test_a_secondary_can_block_although_the_home_is_full(primary: Path) -> None:
+    reserve = Home(primary).reserve
 
     def needing_room(write: Callable[..., None]) -> Callable[..., None]:
         def limited(*arguments: object, **options: object) -> None:
@@ -146,43 +146,45 @@ def test_a_guest_can_block_although_the_home_is_full(keeper: Path) -> None:
 
     reserve.touch()
     with patch.object(output, "write", needing_room(output.write)):
-        changes.change(guest_of(keeper, "guest"), add_ruling)
+        changes.change(secondary_of(primary, "secondary"), add_ruling)
     with patch.object(shared_state, "take_in", needing_room(shared_state.take_in)):
-        assert has_rulings(keeper)
+        assert has_rule_entries(primary)
 
 
-def test_a_guest_copies_the_keepers_pages_and_feeds(keeper: Path) -> None:
-    guest, feed = Home(guest_of(keeper, "guest")), Home(keeper).advisories("key")
-    with Databases(keeper) as databases:
-        databases.catalog.set_mark("of", "the keeper").result()
+def test_a_secondary_copies_the_pages_and_feeds_of_the_primary(primary: Path) -> None:
+    secondary, feed = Home(secondary_of(primary, "secondary")), Home(primary).advisories("key")
+    with Databases(primary) as databases:
+        databases.catalog.set_mark("of", "the primary").result()
     feed.parent.mkdir(exist_ok=True)
     for content in ("{}", '{"records": 1}'):
         feed.write_text(content)
-        copy_pages(guest)
-        assert guest.advisories("key").read_text() == content
-    with Databases(guest.root) as databases:
-        assert databases.catalog.get_mark("of") == "the keeper"
+        copy_pages(secondary)
+        assert secondary.advisories("key").read_text() == content
+    with Databases(secondary.root) as databases:
+        assert databases.catalog.get_mark("of") == "the primary"
 
 
-def test_a_guest_sweeps_the_caches_that_were_set_up_on_the_keeper(keeper: Path) -> None:
-    guest, cache = guest_of(keeper, "guest"), KnownCache(keeper.with_name("uv"), "")
-    uv_caches.remember_caches(keeper, [cache])
-    assert uv_caches.known_caches(guest) == [cache]
-    uv_caches.forget_caches(guest)
-    assert not uv_caches.known_caches(keeper)
+def test_a_secondary_sweeps_the_caches_that_were_set_up_on_the_primary(primary: Path) -> None:
+    secondary, cache = secondary_of(primary, "secondary"), KnownCache(primary.with_name("uv"), "")
+    uv_caches.remember_caches(primary, [cache])
+    assert uv_caches.known_caches(secondary) == [cache]
+    uv_caches.forget_caches(secondary)
+    assert not uv_caches.known_caches(primary)
 
 
-def test_a_guest_counts_neither_the_savings_nor_the_members_of_the_keeper(keeper: Path) -> None:
+def test_a_secondary_counts_neither_the_savings_nor_the_members_of_the_primary(
+    primary: Path,
+) -> None:
     counted = Traffic()
     counted.add(time.time(), cache=1000)
-    with Databases(keeper) as databases:
+    with Databases(primary) as databases:
         databases.catalog.set_mark(TRAFFIC_MARK, counted.encode()).result()
         databases.catalog.set_mark(
             "members", json.dumps({"alice, laptop": {"at": time.time()}})
         ).result()
 
     async def overview() -> TeamOverview:
-        settings = Settings(home=guest_of(keeper, "guest"), offline=True)
+        settings = Settings(home=secondary_of(primary, "secondary"), offline=True)
         async with aclosing(build(settings)) as node:
             return await node.features.team.overview()
 
@@ -190,35 +192,35 @@ def test_a_guest_counts_neither_the_savings_nor_the_members_of_the_keeper(keeper
     assert (team.members, team.savings.saved_bytes) == ([], 0)
 
 
-def test_a_guest_has_the_newest_rules_of_the_team(keeper: Path) -> None:
+def test_a_secondary_has_the_newest_rules_of_the_team(primary: Path) -> None:
     def keep(home: Path, serial: int) -> None:
         with Databases(home) as databases:
             Teams(databases.state).keep("key", serial, {f"name{serial}": "team"}, b"{}", 0.0)
 
-    guest = guest_of(keeper, "guest")
-    keep(keeper, 1)
-    assert routes(guest) == {"name1": "team"}
-    keep(keeper, 2)
-    assert routes(guest) == {"name2": "team"}
-    keep(guest, 4)
-    keep(keeper, 3)
-    assert routes(guest) == {"name4": "team"}
+    secondary = secondary_of(primary, "secondary")
+    keep(primary, 1)
+    assert routes(secondary) == {"name1": "team"}
+    keep(primary, 2)
+    assert routes(secondary) == {"name2": "team"}
+    keep(secondary, 4)
+    keep(primary, 3)
+    assert routes(secondary) == {"name4": "team"}
 
 
-def test_a_guest_may_lose_its_copy_but_does_not_run_without_the_original(keeper: Path) -> None:
-    guest = guest_of(keeper, "guest")
-    changes.change(keeper, set_route, pattern="acme", source="private")
-    routes(guest)
-    Home(guest).state.unlink()
-    assert routes(guest) == {"acme": "private"}
-    Home(keeper).state.unlink()
+def test_a_secondary_may_lose_its_copy_but_does_not_run_without_the_original(primary: Path) -> None:
+    secondary = secondary_of(primary, "secondary")
+    changes.change(primary, set_route, pattern="acme", source="private")
+    routes(secondary)
+    Home(secondary).state.unlink()
+    assert routes(secondary) == {"acme": "private"}
+    Home(primary).state.unlink()
     with pytest.raises(StateLost):
-        routes(guest)
+        routes(secondary)
 
 
-def test_files_for_the_owner_alone_are_so_on_a_guest(keeper: Path) -> None:
-    marks = OwnerFiles(guest_of(keeper, "guest"))
-    OwnerFiles(keeper).add("a" * 64)
+def test_files_for_the_owner_alone_are_so_on_a_secondary(primary: Path) -> None:
+    marks = OwnerFiles(secondary_of(primary, "secondary"))
+    OwnerFiles(primary).add("a" * 64)
     assert "a" * 64 in marks
 
 
@@ -249,10 +251,10 @@ def test_a_commit_during_a_copy_does_not_tear_it(
 
 @pytest.mark.parametrize("leaving", [0, 1])
 def test_leaving_the_team_on_one_machine_ends_its_rules_on_the_others(
-    keeper: Path, leaving: int
+    primary: Path, leaving: int
 ) -> None:
-    guest = guest_of(keeper, "guest")
-    homes = [keeper, guest]
+    secondary = secondary_of(primary, "secondary")
+    homes = [primary, secondary]
     for home in homes:
         with Databases(home) as databases:
             Teams(databases.state).keep("key", 1, {"acme": "team"}, b"{}", 0.0)

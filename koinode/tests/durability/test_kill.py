@@ -235,7 +235,7 @@ def kill_if_alive(child: Child) -> None:
 
 
 def subscribe(subject: Subject, peer: raw.Peer, kind: str) -> None:
-    """Have the peer ask for news of nodes, and wait until it is granted."""
+    """Have the peer ask for events about nodes, and wait until it is granted."""
     rid = raw.edge_rid(subject.rid, peer.rid)
     contents = {
         "source": subject.rid,

@@ -85,7 +85,7 @@ def receive_from(node: NodeInterface, sender: FullPeer, *events: raw.Json) -> No
 
 
 def subscribe(node: NodeInterface, attacker: FullPeer) -> None:
-    """Everything by which a peer can have a node call: profile, edge, RID-only news, events."""
+    """Everything by which a peer can have a node call: profile, edge, RID-only and full events."""
     receive_from(node, attacker, *attacker.introduction())
     edge = {
         "source": str(node.identity.rid),

@@ -79,7 +79,7 @@ def test_faulty_subscriber_does_not_delay_others(victim: Subject, fault: str) ->
         started = time.monotonic()
         for n in range(5):
             newcomer = victim.meet(name=f"newcomer{n}")
-            eventually(lambda: newcomer.rid in {e["rid"] for e in good.heard}, "the news")  # noqa: B023
+            eventually(lambda: newcomer.rid in {e["rid"] for e in good.heard}, "the event")  # noqa: B023
         assert time.monotonic() - started < 5 * 8, "each waited for the bad one"
 
 

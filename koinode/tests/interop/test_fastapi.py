@@ -57,6 +57,6 @@ def test_koi_net_1_0_joins_a_fastapi_node(
             assert answer[part], call
         theirs = raw.event("NEW", "orn:test.note:theirs", {"v": 1})
         child.do("ask", call="broadcast_events", url=url, request={"events": [theirs]})
-        eventually(lambda: node.cache.exists(RID.from_string(theirs["rid"])), "its news arrives")
+        eventually(lambda: node.cache.exists(RID.from_string(theirs["rid"])), "its event arrives")
         node.network.push_event_to(Event.from_bundle(EventType.NEW, NOTE), them)
-        eventually(lambda: child.holds(str(NOTE.rid)) == NOTE.contents, "our news arrives")
+        eventually(lambda: child.holds(str(NOTE.rid)) == NOTE.contents, "our event arrives")

@@ -70,15 +70,15 @@ def meets(pair: Pair) -> None:
             continue
         eventually(lambda a=at, o=other: o.rid in a.rids(), f"{at.kind} knows {other.kind}")  # type: ignore[misc]
         if two.release != B12:
-            eventually(lambda a=at: pair.subscribed(two, one, a), f"news to one, at {at.kind}")  # type: ignore[misc]
+            eventually(lambda a=at: pair.subscribed(two, one, a), f"events to one, at {at.kind}")  # type: ignore[misc]
         if one.release != B12:
             # One look: a real node empties the file of an edge before it writes it again.
             kind = "WEBHOOK" if two.kind == "full" else "POLL"
-            eventually(partial(pair.subscribed, one, two, at, kind), f"news to two, at {at.kind}")
+            eventually(partial(pair.subscribed, one, two, at, kind), f"events to two, at {at.kind}")
 
 
 def delivers(pair: Pair) -> None:
-    """News of a third node reaches the joiner, by webhook or poll.
+    """An event about a third node reaches the joiner, by webhook or poll.
 
     Partial nodes of 1.3 and 2.1 poll once for each edge that they share with a node and
     keep the last answer only: with two edges they hear nothing, from real nodes either.

@@ -82,9 +82,9 @@ def test_a_proposal_is_approved_and_then_delivers(coordinator: Subject) -> None:
     assert approval["event_type"] == "UPDATE"
     assert approval["contents"]["target"] == peer.rid
     other = coordinator.meet(name="newcomer")
-    news = coordinator.polled(peer, lambda e: e["rid"] == other.rid)
-    assert news["event_type"] == "NEW"
-    assert news["contents"] == other.profile
+    event = coordinator.polled(peer, lambda e: e["rid"] == other.rid)
+    assert event["event_type"] == "NEW"
+    assert event["contents"] == other.profile
 
 
 @any_node

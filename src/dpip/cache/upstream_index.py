@@ -44,7 +44,7 @@ def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> b
     """Return whether a node's upstream is the index of a command that names none.
 
     That is `upstream_of`, or an index that the user has put in its place. `node` is the answer of
-    the node at `node_url` to the admin question "upstream".
+    the node at `node_url` to the admin query "upstream".
     """
     if settings.index_url:
         # The setting `index_url` replaces pip's index, for commands as for the node.
@@ -68,7 +68,7 @@ def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> b
 def lacks_connection(node: Mapping[str, Any], url: str) -> bool:
     """Return whether this command reaches an index by settings of its own, which a node lacks.
 
-    `node` is its answer to the admin question "upstream".
+    `node` is its answer to the admin query "upstream".
     """
 
     def way(connection: ConnectionSettings) -> tuple[object, ...]:

@@ -196,11 +196,11 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
         # For all that reads settings, also in child processes.
         os.environ["DPIP_HOME"] = str(home)
     try:
-        for command in table.NEED_KEEPER & {name, f"{name} {getattr(args, 'action', '')}"}:
+        for command in table.NEED_PRIMARY & {name, f"{name} {getattr(args, 'action', '')}"}:
             from dpip.home import Home
             from dpip.settings import find_home
 
-            Home(find_home()).require_keeper(f"`dpip {command}`")
+            Home(find_home()).require_primary(f"`dpip {command}`")
         return int(args.run(args))
     finally:
         if before is not None:

@@ -28,12 +28,12 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
     # Older code may not know this change, or may not enforce it as this code promises.
     restart_if_outdated(home)
     # In a home that machines share, the nodes of the others have to find the change there.
-    is_shared = Home(home).has_guests()
+    is_shared = Home(home).has_secondaries()
     if not is_shared and (admin := Admin.find(home)) is not None:
         return admin.post(function.__name__, **arguments)
     with (
         Databases(home) as databases,
-        databases.state.passing_on() if databases.home.is_guest else nullcontext(),
+        databases.state.passing_on() if databases.home.is_secondary else nullcontext(),
     ):
         result = databases.state.even_if_full(lambda: function(databases, **arguments))
     if (admin := Admin.find(home)) is not None:
@@ -45,7 +45,7 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
 
 
 def user_name() -> str:
-    """Return who makes a change, for the logs of rulings and uploads."""
+    """Return who makes a change, for the logs of rule entries and uploads."""
     try:
         return getpass.getuser()
     except (OSError, KeyError):

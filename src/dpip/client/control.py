@@ -159,7 +159,7 @@ def ensure_running(settings: Settings) -> RunningNode:
     home, variables = settings.home, _inherited(os.environ)
     with _as_user(home) as has_other_users:
         node = _settled(home)
-        if node and Home(home).has_guests():
+        if node and Home(home).has_secondaries():
             node = _caught_up(home, node, with_pages=not has_other_users)
         has_our_variables = node is not None and node.variables == variables
         # After an upgrade of dpip, the old node will do while another install depends on it.
@@ -381,7 +381,7 @@ def _start_on_any_port(settings: Settings, environ: Mapping[str, str]) -> Runnin
 
 def _is_owners_port(settings: Settings) -> bool:
     """Return whether another node of a shared home has its port, such as that of another job."""
-    if not Home(settings.home).has_guests():
+    if not Home(settings.home).has_secondaries():
         return False
     seconds = settings.timeouts.port_owner
     try:
@@ -503,7 +503,7 @@ def _launch_of(home: Path, admin: Admin) -> tuple[list[str], Mapping[str, str]] 
         # Commands that are running know the node by its port.
         port = {"port": urlsplit(node.url).port} if launch["any_port"] else {}
         return as_arguments(launch["flags"] | port), launch["environ"]
-    # A node that hangs, or is too old for the question, needs a restart most of all.
+    # A node that hangs, or is too old for the query, needs a restart most of all.
     if (process := launch_of(node.pid) if may_signal(home, node) else None) is None:
         raise NotRestartable(
             f"the node (process {node.pid}) does not say how it was started",

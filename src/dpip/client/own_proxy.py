@@ -113,7 +113,7 @@ class OwnProxy:
         """Tell the node which extra indexes are used. It believes only those about their files."""
         roots = set(map(index_root, urls)) - {index_root(self._node.upstream_url)}
         named = [NamedIndex(root, for_all_names=True) for root in roots if root]
-        # To answer this question, the node may ask its upstream.
+        # To answer this query, the node may ask its upstream.
         if not offline:
             plan = self._ask_for_plan(index.url for index in named)
             self._upstream_hosts = set(map(origin, plan["origins"]))

@@ -116,8 +116,8 @@ class ProxyReport:
         if OWN_NODE in self.stale:
             # The node itself was reached. Its source is down or, like a team's node, refuses it.
             lines.append(
-                f"{label}: the node could not ask its index or its team for news, so it used what"
-                f" it had stored; {effect}. `dpip status` says why"
+                f"{label}: the node could not ask its index or its team for updates, so it used"
+                f" what it had stored; {effect}. `dpip status` says why"
             )
         return lines
 

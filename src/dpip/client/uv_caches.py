@@ -87,7 +87,7 @@ def remember_caches(home: Path, caches: Iterable[KnownCache]) -> None:
 
 
 def known_caches(home: Path) -> list[KnownCache]:
-    """Return the caches that commands have recorded; on a guest, also those of the keeper."""
+    """Return the caches that commands have recorded; on a secondary, also those of the primary."""
     records = {path.name: path for folder in _records(home) for path in folder.glob("*")}
     caches = []
     for _, record in sorted(records.items()):

@@ -1,6 +1,6 @@
 """The client of the admin API, for commands.
 
-`GET /admin/NAME?KEY=TEXT` asks, and `POST /admin/NAME` with a JSON object changes something. The
+`GET /admin/NAME?KEY=TEXT` is a query, and `POST /admin/NAME` with a JSON object is a command. The
 answer is one JSON value, or with a status other than 200 an error. Long operations answer with
 lines of JSON instead. `operations.py` has the names.
 """
@@ -63,13 +63,13 @@ class Admin:
         raise NodeUnreachable(f"a node is using {home}, but cannot be reached")
 
     def get(self, name: str, /, **arguments: object) -> Any:
-        """Ask a question. Arguments are sent as text."""
+        """Send a query. Arguments are sent as text."""
         query = urlencode(arguments, errors="surrogateescape")
         with self._request(f"{name}?{query}", None, TIMEOUT) as response:
             return read_json(response)
 
     def post(self, name: str, /, **arguments: object) -> Any:
-        """Make a change, which is in force when this returns. Arguments are sent as JSON."""
+        """Send a command, which has taken effect when this returns. Arguments are sent as JSON."""
         with self._request(name, json.dumps(arguments), TIMEOUT) as response:
             return read_json(response)
 

@@ -114,7 +114,7 @@ class NodeApplication:
         async def stop() -> None:
             core.stop.set()
 
-        questions: Operations = {
+        queries: Operations = {
             "launch": live.launch,
             "settings": live.in_force,
             "refusal": refusals.latest,
@@ -122,9 +122,9 @@ class NodeApplication:
             "last_withheld": refusals.last_withheld,
             "store": partial(asyncio.to_thread, core.maintenance.use),
             "losses": core.losses.check,
-            **extensions.questions,
+            **extensions.queries,
         }
-        changes: Operations = {
+        commands: Operations = {
             "reload_settings": live.reload_settings,
             "stop": stop,
             "reload": self._reload,
@@ -132,9 +132,9 @@ class NodeApplication:
             "end_command": core.downloader.end_command,
             **core.changes.operation(set_route),
             **core.changes.operation(remove_route),
-            **extensions.changes,
+            **extensions.commands,
         }
-        return partial(answer_admin, questions, changes)
+        return partial(answer_admin, queries, commands)
 
     def _asgi(self) -> ASGIApp:
         """Return the routes as one application, with what holds for all requests around each."""

@@ -71,9 +71,9 @@ class ServerExtensions:
     before_packages: Sequence[Callable[[], Awaitable[None]]] = ()
     """What is awaited before any page or file is served, and may refuse that."""
 
-    # The owner's commands
-    questions: Operations = field(default_factory=dict)
-    changes: Operations = field(default_factory=dict)
+    # The admin API
+    queries: Operations = field(default_factory=dict)
+    commands: Operations = field(default_factory=dict)
     live_settings: LiveSettings = field(default_factory=dict)
     explainers: Sequence[Explainer] = ()
     """Who may know why a command has failed."""

@@ -61,8 +61,9 @@ class Foundation:
             is_public_index=self.public_index.is_root,
         )
         self.routes = RoutingTable(stored.state, self._apply_routes)
-        # A guest's catalog is a copy. A team would count the keeper's savings once for each guest.
-        counted = None if stored.home.is_guest else stored.catalog.get_mark(TRAFFIC_MARK)
+        # A secondary's catalog is a copy. A team would count the primary's savings once for each
+        # secondary.
+        counted = None if stored.home.is_secondary else stored.catalog.get_mark(TRAFFIC_MARK)
         self.traffic = Traffic.decode(counted or "")
 
     def is_private(self, name: str) -> bool:

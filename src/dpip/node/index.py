@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from dpip.node.foundation import Foundation
     from dpip.simple.page import Page
 
-StandInFiles = frozenset[tuple[str, str | None]]
+FallbackFiles = frozenset[tuple[str, str | None]]
 """Name and SHA-256 of the files that may be served in the place of a host that is down."""
 
 
@@ -109,11 +109,11 @@ class UpstreamLayer:
         """Return whether no other index may be asked for a name. Raises UpstreamUnavailable."""
         return False
 
-    async def stand_in_names(self) -> set[str]:
-        """Return the projects that may have `stand_in_files`."""
+    async def fallback_names(self) -> set[str]:
+        """Return the projects that may have `fallback_files`."""
         return set()
 
-    async def stand_in_files(self, name: str) -> StandInFiles:
+    async def fallback_files(self, name: str) -> FallbackFiles:
         """Return the files of a project that the user has chosen for any index that is down."""
         return frozenset()
 

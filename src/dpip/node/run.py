@@ -56,11 +56,11 @@ def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], 
 def locked_home(settings: Settings) -> AbstractContextManager[None]:
     """Lock a home for one node. Raises AlreadyRunning, HomeTooOld, HomeNotWritable and DiskFull."""
     home = Home(settings.home)
-    if home.is_guest and settings.host in {"0.0.0.0", "::"}:
+    if home.is_secondary and settings.host in {"0.0.0.0", "::"}:
         # Such as a second container on one volume. It would answer with another key than the first.
         shared = home.shared
         raise AlreadyRunning(
-            f"{shared.keeper()} is using {shared.root}, so only its node may serve the network",
+            f"{shared.primary()} is using {shared.root}, so only its node may serve the network",
             hint=f"stop that node first. If that machine is gone for good, delete {shared.claim}",
         )
     return home_lock(settings.home)

@@ -60,17 +60,18 @@ class SharedHome:
     async def catch_up(self, *, with_pages: bool) -> bool:
         """Get ready for a command, and return whether the node restarts for that.
 
-        `with_pages`: no other command is using the node, so a guest may copy the keeper's pages.
+        `with_pages`: no other command is using the node, so a secondary may copy the primary's
+        pages.
         """
         await self.follow()
-        wants_pages = with_pages and self._home.is_guest
+        wants_pages = with_pages and self._home.is_secondary
         if wants_pages and await asyncio.to_thread(has_newer_pages, self._home):
             self._restart("the stored pages")
         return self._core.restarts
 
     async def follow(self) -> None:
         """Apply what has changed. Raises the errors of `State`."""
-        if not self._home.has_guests():
+        if not self._home.has_secondaries():
             return
         asked_at = time.monotonic()
         async with self._looking:

@@ -49,7 +49,7 @@ from dpip.ipfs.errors import (
 from dpip.ipfs.recipes import Search
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import prefetched_names, stored_hashes
-from dpip.store.shared_packages import GuestArchives
+from dpip.store.shared_packages import SecondaryArchives
 from dpip.store.sqlite import DatabaseTooNew
 from dpip.store.uploads import UploadStore
 
@@ -188,7 +188,7 @@ def open_uploads(home: Path) -> UploadStore:
 
 def open_local_uploads(home: Home) -> UploadStore:
     """Like `open_uploads`, but only with what is on the disk, whatever the settings say."""
-    cache = GuestArchives(home) if home.is_guest else LocalArchives(home.archives)
+    cache = SecondaryArchives(home) if home.is_secondary else LocalArchives(home.archives)
     return UploadStore(home, LocalArchives(home.uploads), cache)
 
 

@@ -99,8 +99,8 @@ def check_uploads(
 ) -> HomeCheck:
     """Check some uploads as `check_home` does, and update the record of losses."""
     result = HomeCheck()
-    if store.home.is_guest:
-        return result  # The uploads are on the machine that keeps the home, which checks them.
+    if store.home.is_secondary:
+        return result  # The uploads are on the primary, which checks them.
     known = {loss.sha256: loss.problem for loss in state.lost_uploads()}
     total = sum(upload.size for upload in uploads)
     done = 0

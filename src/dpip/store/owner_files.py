@@ -37,7 +37,7 @@ class MarkedFiles:
 
     def __init__(self, home: Path, place: Path) -> None:
         self._folder = home / place
-        # A guest of a shared home reads the keeper's archives, so their marks hold there too.
+        # A secondary of a shared home reads the primary's archives, so their marks hold there too.
         self._folders = {self._folder, Home(home).shared.root / place}
         self._hashes = {path.name for folder in self._folders for path in folder.glob("*")}
 

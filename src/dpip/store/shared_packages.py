@@ -1,7 +1,7 @@
-"""The packages of a home that several machines share, as a guest sees them (decision 47).
+"""The packages of a home that several machines share, as a secondary sees them (decision 47).
 
-Archives never change, so a guest reads them where they are. What it downloads stays in its local
-folder. It needs the keeper's pages too, and copies their database when its node starts.
+Archives never change, so a secondary reads them where they are. What it downloads stays in its
+local folder. It needs the primary's pages too, and copies their database when its node starts.
 """
 
 from __future__ import annotations
@@ -25,30 +25,30 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
-class GuestArchives(LocalArchives):
-    """Also finds the keeper's archives. It lists and deletes only its own, so only those count."""
+class SecondaryArchives(LocalArchives):
+    """Also finds the primary's archives. It lists and deletes only its own, so only those count."""
 
     def __init__(self, home: Home) -> None:
         super().__init__(home.archives)
-        keeper = home.shared
-        self._of_keeper = CacheAndUploads(
-            LocalArchives(keeper.archives), LocalArchives(keeper.uploads)
+        primary = home.shared
+        self._of_primary = CacheAndUploads(
+            LocalArchives(primary.archives), LocalArchives(primary.uploads)
         )
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
-        """Return an archive of this machine, else one of the keeper."""
-        return super().find(sha256, filename) or self._of_keeper.find(sha256, filename)
+        """Return an archive of this machine, else one of the primary."""
+        return super().find(sha256, filename) or self._of_primary.find(sha256, filename)
 
 
 def has_newer_pages(home: Home) -> bool:
-    """Return whether the keeper's catalog or feeds have changed since a guest copied them."""
+    """Return whether the primary's catalog or feeds have changed since a secondary copied them."""
     with contextlib.suppress(OSError):
         return not home.catalog.exists() or home.catalog_version.read_text() != _version(home)
     return True
 
 
 def copy_pages(home: Home) -> None:
-    """Replace a guest's catalog and malware feeds by the keeper's, if those have changed."""
+    """Replace a secondary's catalog and malware feeds by the primary's, if those have changed."""
     if not has_newer_pages(home):
         return
     try:

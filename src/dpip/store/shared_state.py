@@ -1,13 +1,13 @@
 """The rules of a home that several machines share (decision 47).
 
-Only the home's keeper opens `state.db`. A guest has a database of its own, into which it copies the
-keeper's rows. What a guest changes, it also writes to a file in the folder `changes`. The keeper
-moves such files into its database, and until then each guest applies them to its copy. So a change
-holds everywhere even while the keeper is off, no file has two writers, and nothing needs a lock
-that reaches other machines.
+Only the home's primary opens `state.db`. A secondary has a database of its own, into which it
+copies the primary's rows. What a secondary changes, it also writes to a file in the folder
+`changes`. The primary moves such files into its database, and until then each secondary applies
+them to its copy. So a change holds everywhere even while the primary is off, no file has two
+writers, and nothing needs a lock that reaches other machines.
 
-A guest reads the files before the database, and the keeper deletes them after its commit. So no
-change is missed, but one may be applied twice, which does no harm.
+A secondary reads the files before the database, and the primary deletes them after its commit. So
+no change is missed, but one may be applied twice, which does no harm.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _PASSED_ON = ("rulings", "routes", "owner_log", "quarantines")
-"""The tables that a guest may change. Their rows need nothing else, and have keys."""
+"""The tables that a secondary may change. Their rows need nothing else, and have keys."""
 _PREFETCHES = ("prefetches", "prefetch_trials")
-"""The tables in which a guest has the keeper's rows beside its own."""
+"""The tables in which a secondary has the primary's rows beside its own."""
 _OF_EACH_NODE = ("teams", "own_rules", "known_serials", "kept_pages", *_PREFETCHES)
 """The tables that each node writes for itself."""
-FROM_KEEPER = "keeper:"
-"""Before the key of a team, in a guest's table `teams`: the row with the keeper's rules."""
+FROM_PRIMARY = "keeper:"  # stored rows keep the earlier word
+"""Before the key of a team, in a secondary's table `teams`: the row with the primary's rules."""
 _Row = tuple[Any, ...]
 _Change = dict[str, tuple[list[_Row], list[_Row]]]
 """By table: the rows that were removed, and those that were added."""
@@ -48,13 +48,13 @@ _Change = dict[str, tuple[list[_Row], list[_Row]]]
 def rules_version(home: Home) -> str:
     """Return a text that changes whenever any machine changes the rules. Raises OSError."""
     waiting = [path.name for path in _waiting(home)]
-    # The keeper must not open the file: closing it would release SQLite's locks.
-    of_database = version_of(home.shared.state) if home.is_guest else state(str(home.state))
+    # The primary must not open the file: closing it would release SQLite's locks.
+    of_database = version_of(home.shared.state) if home.is_secondary else state(str(home.state))
     return f"{of_database} {waiting}"
 
 
 def take_in(home: Home, database: sqlite3.Connection) -> None:
-    """Move the changes of guests into the keeper's database. Raises OSError and sqlite3.Error."""
+    """Move the changes of secondaries into `state.db`. Raises OSError and sqlite3.Error."""
     if not _waiting(home):
         return
     with database:
@@ -67,13 +67,13 @@ def take_in(home: Home, database: sqlite3.Connection) -> None:
 
 
 def copy_in(home: Home, database: sqlite3.Connection) -> None:
-    """Bring a guest's database up to date. Raises OSError and sqlite3.Error."""
+    """Bring a secondary's database up to date. Raises OSError and sqlite3.Error."""
     with writing(home.changes_lock):
         version = rules_version(home)
         if home.state_version.exists() and home.state_version.read_text() == version:
             return
         changes = _read(home)
-        with _keepers_database(home) as source, database:
+        with _database_of_primary(home) as source, database:
             database.execute("BEGIN IMMEDIATE")
             if source is not None:
                 _copy_rows(source, database)
@@ -84,10 +84,10 @@ def copy_in(home: Home, database: sqlite3.Connection) -> None:
 
 @contextlib.contextmanager
 def passing_on(home: Home, database: sqlite3.Connection) -> Iterator[None]:
-    """Tell all machines what the block changes in a guest's database.
+    """Tell all machines what the block changes in a secondary's database.
 
-    If that fails, the change is undone. Raises OnAnotherMachine if only the keeper can make it, and
-    errors of the disk.
+    If that fails, the change is undone. Raises OnAnotherMachine if only the primary can make it,
+    and errors of the disk.
     """
     with disk_errors(home.changes), writing(home.changes_lock):
         before = _rows(database)
@@ -98,11 +98,11 @@ def passing_on(home: Home, database: sqlite3.Connection) -> Iterator[None]:
         change = _difference(before, after)
         try:
             if change.keys() - _PASSED_ON:
-                home.require_keeper("this change")
+                home.require_primary("this change")
             if change:
                 with_room(home.shared.root, lambda: _write(home, change))
         except BaseException:
-            # The node of this machine reads the same database, and a copy removes no rulings.
+            # The node of this machine reads the same database, and a copy removes no rule entries.
             with database:
                 database.execute("BEGIN IMMEDIATE")
                 _apply(_difference(after, before), database, tables=before)
@@ -129,7 +129,7 @@ def _write(home: Home, change: _Change) -> None:
 
 
 def _waiting(home: Home) -> list[Path]:
-    """Return the files of changes that the keeper has not taken in, the oldest first."""
+    """Return the files of changes that the primary has not taken in, the oldest first."""
     return sorted(home.changes.glob("[0-9]*.change")) if home.changes.is_dir() else []
 
 
@@ -143,7 +143,7 @@ def _read(home: Home) -> dict[Path, _Change]:
         except msgspec.DecodeError as error:
             raise sqlite3.DatabaseError(f"{path} is damaged: {error}") from None
         except OSError:
-            # If it is gone, the keeper has just taken it in. NFS has several errors for that.
+            # If it is gone, the primary has just taken it in. NFS has several errors for that.
             if path in _waiting(home):
                 raise
     return changes
@@ -161,8 +161,8 @@ def _apply(
 
 
 @contextlib.contextmanager
-def _keepers_database(home: Home) -> Iterator[sqlite3.Connection | None]:
-    """Yield a copy of the keeper's `state.db`; None if it has not made one yet."""
+def _database_of_primary(home: Home) -> Iterator[sqlite3.Connection | None]:
+    """Yield a copy of the primary's `state.db`; None if it has not made one yet."""
     shared = home.shared
 
     def lost() -> NoReturn:
@@ -174,8 +174,8 @@ def _keepers_database(home: Home) -> Iterator[sqlite3.Connection | None]:
         lost()
     else:
         with copied(shared.state, home.root) as source:
-            # The keeper may have another release of dpip. Only this copy is migrated, and with
-            # the guest's own cache, because no database may be opened by two machines.
+            # The primary may have another release of dpip. Only this copy is migrated, and with
+            # the secondary's own cache, because no database may be opened by two machines.
             format_ = replace(FORMAT, schema=lost, keeps_copy=False)
             with format_errors():
                 create_or_migrate(source, shared.state, format_, folder=home.root)
@@ -185,7 +185,7 @@ def _keepers_database(home: Home) -> Iterator[sqlite3.Connection | None]:
 def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
     for table in _shared_tables(database):
         names = columns(database, table)
-        # A running node notices new rulings by the growth of their log.
+        # A running node notices new rule entries by the growth of their log.
         if table != "rulings":
             database.execute(f"DELETE FROM {table}")
         rows = source.execute(f"SELECT {','.join(names)} FROM {table}")
@@ -198,11 +198,11 @@ def _copy_rows(source: sqlite3.Connection, database: sqlite3.Connection) -> None
 
 
 def _copy_teams(source: sqlite3.Connection, database: sqlite3.Connection) -> None:
-    """Copy the keeper's rules of a team, because a guest may not reach the team's node.
+    """Copy the primary's rules of a team, because a secondary may not reach the team's node.
 
-    They never replace rules that the guest has received by itself. Even newer ones may lack a
-    private name, if the team's node was restored in between. The guest's node compares the two:
-    see `adopt_rules_of_keeper` in `features/team/membership.py`.
+    They never replace rules that the secondary has received by itself. Even newer ones may lack a
+    private name, if the team's node was restored in between. The secondary's node compares the two:
+    see `adopt_rules_of_primary` in `features/team/membership.py`.
     """
     names = columns(database, "teams")
     statement = f"REPLACE INTO teams VALUES ({','.join(f':{name}' for name in names)})"
@@ -212,12 +212,12 @@ def _copy_teams(source: sqlite3.Connection, database: sqlite3.Connection) -> Non
     for row in source.execute(f"SELECT {','.join(names)} FROM teams").fetchall():
         team = dict(zip(names, row, strict=True))
         key = team["key"]
-        database.execute(statement, team | {"key": FROM_KEEPER + key, "is_joined": 0})
+        database.execute(statement, team | {"key": FROM_PRIMARY + key, "is_joined": 0})
         if key not in serials:
             database.execute(statement, team)
             continue
-        keeper_has_had_them = serials[key] in {team["serial"], serials.get(FROM_KEEPER + key)}
-        if keeper_has_had_them and serials[key] <= team["serial"]:
+        primary_has_had_them = serials[key] in {team["serial"], serials.get(FROM_PRIMARY + key)}
+        if primary_has_had_them and serials[key] <= team["serial"]:
             database.execute(statement, team | {"is_joined": is_joined[key]})
 
 

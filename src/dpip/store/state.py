@@ -97,8 +97,8 @@ class State:
         self._home, self._path, self._lock = paths, paths.state, threading.Lock()
         prepare(home)
         paths.claim_databases()
-        if paths.is_guest and not self._path.exists():
-            # A guest has only a copy, which the cleaning of temporary files may take.
+        if paths.is_secondary and not self._path.exists():
+            # A secondary has only a copy, which the cleaning of temporary files may take.
             with disk_errors(home):
                 paths.state_mark.unlink(missing_ok=True)
                 paths.state_version.unlink(missing_ok=True)
@@ -130,7 +130,7 @@ class State:
 
     def catch_up(self) -> None:
         """Apply what other machines that share the home have changed."""
-        update = shared_state.copy_in if self._home.is_guest else shared_state.take_in
+        update = shared_state.copy_in if self._home.is_secondary else shared_state.take_in
 
         def apply() -> None:
             with disk_errors(self._home.root), self.connection() as connection:
@@ -151,7 +151,7 @@ class State:
                 raise from_sqlite(error, self._path) from None
 
     def passing_on(self) -> contextlib.AbstractContextManager[None]:
-        """Return the context in which a command on a guest makes a change for all machines."""
+        """Return the context in which a command on a secondary makes a change for all machines."""
         return shared_state.passing_on(self._home, self._connection)
 
     def close(self) -> None:
@@ -177,8 +177,8 @@ class State:
 
     @contextlib.contextmanager
     def transaction_for_all_machines(self) -> Iterator[sqlite3.Connection]:
-        """Like `transaction`, for a change that the node of a guest passes on to the others."""
-        passing_on = self.passing_on() if self._home.is_guest else contextlib.nullcontext()
+        """Like `transaction`, for a change that the node of a secondary passes on to the others."""
+        passing_on = self.passing_on() if self._home.is_secondary else contextlib.nullcontext()
         with self.connection() as connection, passing_on, connection:
             connection.execute("BEGIN IMMEDIATE")
             yield connection
@@ -318,7 +318,7 @@ class State:
         """Return whether there is a token that can only read, as that of an invitation."""
         return bool(self.read("SELECT 1 FROM tokens WHERE projects='[]' LIMIT 1"))
 
-    def has_rulings(self) -> bool:
+    def has_rule_entries(self) -> bool:
         """Return whether anything was ever blocked, allowed or in quarantine."""
         return bool(self.read("SELECT 1 FROM rulings UNION ALL SELECT 1 FROM quarantines LIMIT 1"))
 

@@ -41,7 +41,7 @@ class Stores(Databases):
         super().__init__(home)
         # Opening reads only a few pages. Damage elsewhere could hide a private name or a block.
         self.state.check()
-        if self.home.is_guest:
+        if self.home.is_secondary:
             copy_pages(self.home)
         self.uploads = open_uploads(home)
         archives = self.uploads.with_cache()

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dpip.base.system import machines
-from dpip.base.system.machines import CLAIM, Claim, locks_reach, other_keeper
+from dpip.base.system.machines import CLAIM, Claim, locks_reach, other_primary
 
 pytestmark = pytest.mark.skipif(machines.this_machine() is None, reason="Linux with /proc only")
 
@@ -43,19 +43,19 @@ def test_who_may_take_over(ours: Claim, theirs: Claim, is_job: bool, expected: b
 @pytest.mark.parametrize("content", [LOGIN.encode(), b"", b"\xff" * 500])
 def test_an_unused_folder_is_taken_over(tmp_path: Path, content: bytes) -> None:
     (tmp_path / CLAIM).write_bytes(content)
-    assert other_keeper(tmp_path) is None
+    assert other_primary(tmp_path) is None
     assert Claim.decode((tmp_path / CLAIM).read_bytes())[:3] == (machines.this_machine() or ())[:3]
 
 
 def test_a_free_lock_proves_nothing_where_locks_do_not_reach(tmp_path: Path) -> None:
     (tmp_path / CLAIM).write_bytes(NO_LOCKS.encode())
-    assert other_keeper(tmp_path) == "login"
+    assert other_primary(tmp_path) == "login"
     (tmp_path / CLAIM).unlink()
-    assert other_keeper(tmp_path) is None
+    assert other_primary(tmp_path) is None
 
 
 def test_looking_claims_nothing(tmp_path: Path) -> None:
-    assert other_keeper(tmp_path, claims=False) is None
+    assert other_primary(tmp_path, claims=False) is None
     assert not (tmp_path / CLAIM).exists()
 
 

@@ -22,8 +22,8 @@ from tests.waiting import until
 
 from dpip.__main__ import main
 from dpip.client import control
-from dpip.features.guard.rules import Action, Ruling, Subject
-from dpip.features.guard.store import RulingLog
+from dpip.features.guard.rules import Action, RuleEntry, Subject
+from dpip.features.guard.store import RuleLog
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.monitoring.refusals import PackageRequest
@@ -102,14 +102,14 @@ def test_nothing_blocked_is_left_to_the_host(
         assert status("other/") == 500
 
 
-def test_verdicts_records_and_quarantine_apply_to_a_mirror(
+def test_signed_rules_records_and_quarantine_apply_to_a_mirror(
     home: Path, index: FixtureIndex, extra: FixtureIndex, tmp_path: Path
 ) -> None:
     issuer = f"orn:koi-net.node:security+{'a' * 64}"
     with Databases(home) as databases:
-        log = RulingLog(databases.state)
+        log = RuleLog(databases.state)
         for version in ("1", "2"):
-            log.add(Ruling(Action.BLOCK, Subject("acme", version), "", "", 1, None, issuer))
+            log.add(RuleEntry(Action.BLOCK, Subject("acme", version), "", "", 1, None, issuer))
     (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "acme", "3")))
     extra.add("acme", wheel("acme", "3"), wheel("acme", "4"))
     extra.add("demo", OLD)

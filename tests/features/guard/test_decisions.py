@@ -1,4 +1,4 @@
-"""The pure part of the guard: rules, version ranges, and signatures of verdicts."""
+"""The pure part of the guard: rules, version ranges, and signed rules."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.features.peers.own_index import PrivateNames
 
 from dpip.base.errors import UsageError
 from dpip.base.quantities import parse_duration
-from dpip.features.guard import news
+from dpip.features.guard import events as rule_events
 from dpip.features.guard.osv import decode_advisory
 from dpip.features.guard.rules import (
     DAY,
@@ -20,10 +20,10 @@ from dpip.features.guard.rules import (
     Cooldown,
     ListedFile,
     ProjectRules,
-    Ruling,
+    RuleEntry,
     Subject,
 )
-from dpip.features.peers.news.trust import Trust, Verdict
+from dpip.features.peers.events.trust import Trust, TrustDecision
 from koinode import RID
 from koinode.signing import PrivateKey
 
@@ -35,8 +35,8 @@ def file(filename: str, days: float = 100) -> ListedFile:
     return ListedFile(filename, f"../../files/{'a' * 64}/{filename}", at)
 
 
-def ruling(action: Action, subject: str, until: float | None = None) -> Ruling:
-    return Ruling(action, Subject.parse(subject), "because", "ann", NOW, until)
+def rule_entry(action: Action, subject: str, until: float | None = None) -> RuleEntry:
+    return RuleEntry(action, Subject.parse(subject), "because", "ann", NOW, until)
 
 
 @pytest.mark.parametrize("text", ["7 days", "7d", "P7D", "1 week", "6d 24h", "PT168H"])
@@ -63,20 +63,20 @@ def test_ambiguous_durations_are_refused(text: str) -> None:
     ],
 )
 def test_a_block_finds_all_spellings(subject: str, filename: str, is_blocked: bool) -> None:
-    rules = ProjectRules("my-app", [ruling(Action.BLOCK, subject)])
+    rules = ProjectRules("my-app", [rule_entry(Action.BLOCK, subject)])
     assert bool(rules.decide([file(filename)], NOW)) == is_blocked
 
 
 def test_an_exception_ends_and_never_lifts_a_block() -> None:
-    def kinds(days: float, *rulings: Ruling) -> list[str]:
-        rules = ProjectRules("a", rulings, cooldown=7 * DAY)
+    def kinds(days: float, *rule_entries: RuleEntry) -> list[str]:
+        rules = ProjectRules("a", rule_entries, cooldown=7 * DAY)
         return [each.kind for each in rules.decide([file("a-1.tar.gz", 1)], NOW + days * DAY)]
 
-    allow = ruling(Action.ALLOW, "a==1", NOW + 3 * DAY)
+    allow = rule_entry(Action.ALLOW, "a==1", NOW + 3 * DAY)
     assert kinds(2.9, allow) == ["allowed"]
     assert kinds(3, allow) == kinds(5.9) == ["cooldown"]
     assert kinds(6) == []
-    assert kinds(0, allow, ruling(Action.BLOCK, "a")) == ["blocked"]
+    assert kinds(0, allow, rule_entry(Action.BLOCK, "a")) == ["blocked"]
 
 
 def test_exceptions_by_name_and_index() -> None:
@@ -101,28 +101,31 @@ def test_ranges(events: dict[str, str], affected: str) -> None:
     assert [each for each in versions if advisory.affects("a-b", each)] == affected.split()
 
 
-def test_verdicts_cannot_be_forged() -> None:
+def test_signed_rules_cannot_be_forged() -> None:
     key, other = PrivateKey.generate(), PrivateKey.generate()
     trusted, stranger = key.node_rid("security"), other.node_rid("security")
-    block = replace(ruling(Action.BLOCK, "a==1"), issuer=str(trusted))
-    rid, contents = news.rid_of(block), news.sign(block, key)
-    assert news.verify(rid, contents) == block
+    block = replace(rule_entry(Action.BLOCK, "a==1"), issuer=str(trusted))
+    rid, contents = rule_events.rid_of(block), rule_events.sign(block, key)
+    assert rule_events.verify(rid, contents) == block
     changed = contents | {"ruling": contents["ruling"].replace("block", "unblock")}
-    moved = news.sign(replace(block, subject=Subject("b")), key)
-    for forged in (news.sign(block, other), changed, moved, {}, {"ruling": 1}):
-        assert news.verify(rid, forged) is None
+    moved = rule_events.sign(replace(block, subject=Subject("b")), key)
+    for forged in (rule_events.sign(block, other), changed, moved, {}, {"ruling": 1}):
+        assert rule_events.verify(rid, forged) is None
     trust = Trust(frozenset({trusted.id}), PrivateNames())
-    assert trust.judge(rid, stranger) is Verdict.CLAIM
-    assert trust.judge(news.rid_of(replace(block, issuer=str(stranger))), trusted) is Verdict.IGNORE
+    assert trust.judge(rid, stranger) is TrustDecision.CLAIM
+    assert (
+        trust.judge(rule_events.rid_of(replace(block, issuer=str(stranger))), trusted)
+        is TrustDecision.IGNORE
+    )
     assert not trust.hidden_from(stranger)(str(rid))
 
 
-def test_a_private_verdict_is_neither_applied_nor_passed_on() -> None:
+def test_a_private_signed_rule_is_neither_applied_nor_passed_on() -> None:
     key = PrivateKey.generate()
     issuer = key.node_rid("security")
     trust = Trust(frozenset({issuer.id}), PrivateNames())
     private = RID.from_string(f"orn:pypi.verdict:{issuer.id}/private/{Subject('a').key}")
-    assert trust.judge(private, issuer) is Verdict.IGNORE
+    assert trust.judge(private, issuer) is TrustDecision.IGNORE
     assert trust.is_hidden(str(private))
-    block = replace(ruling(Action.BLOCK, "a"), issuer=str(issuer))
-    assert news.verify(private, news.sign(block, key)) is None
+    block = replace(rule_entry(Action.BLOCK, "a"), issuer=str(issuer))
+    assert rule_events.verify(private, rule_events.sign(block, key)) is None

@@ -101,7 +101,7 @@ def try_seeds(folder: Path, pip: str, seeds: range) -> tuple[Counter[str], list[
     with FixtureIndex() as main, FixtureIndex() as extra, Sides(folder, pip) as sides:
         for seed in seeds:
             try:
-                reason = sides.compare(*prepare(seed, sides, main, extra)).left_to_pip
+                reason = sides.compare(*prepare(seed, sides, main, extra)).fallback_to_pip
             except AssertionError as error:
                 differences.append(f"seed {seed} with {pip}: {error}")
             else:

@@ -1,7 +1,7 @@
 """One environment, in which a real pip and dpip's own way take turns. Neither uses a node.
 
     with Sides(folder, "old-pip") as sides:
-        assert sides.compare("install", "lamp", "-i", index.url).left_to_pip == ""
+        assert sides.compare("install", "lamp", "-i", index.url).fallback_to_pip == ""
 
 pip is imported once, in a process that forks for each command, so a command takes a tenth of a
 second.
@@ -78,7 +78,7 @@ class Outcome(NamedTuple):
     code: int
     output: str
     files: dict[str, object]
-    left_to_pip: str = ""
+    fallback_to_pip: str = ""
     """The reason, if dpip has not done the job."""
 
     def messages(self) -> set[str]:
@@ -176,7 +176,7 @@ class Sides:
         self.reset()
         before = self.files()
         ours = self.by_dpip(*argv, **variables)
-        if ours.left_to_pip:
+        if ours.fallback_to_pip:
             assert ours.files == before, "dpip has changed something before it gave up"
             return ours
         self.reset()

@@ -16,7 +16,7 @@ import pytest
 from tests.features.install.sides import Sides
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.features.install import fast_way, staging
+from dpip.features.install import fast_path, staging
 from dpip.features.install.workers import Workers
 from dpip.resolver.errors import CannotWrite
 
@@ -88,7 +88,7 @@ def test_ctrl_c_at_the_very_end_leaves_no_staging_folder(
 def test_a_download_that_is_stopped_leaves_no_folder(
     sides: Sides, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fast_way, "commit", lambda *_: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(fast_path, "commit", lambda *_: signal.raise_signal(signal.SIGINT))
     assert sides.by_dpip("download", "lamp", "-d", "saved/wheels").code == 130
     assert not (sides.folder / "saved").exists()
 
@@ -115,7 +115,7 @@ def test_the_same_command_repairs_what_a_kill_has_left(sides: Sides) -> None:
         shutil.rmtree(sides.prefix)
         moment.rename(sides.prefix)
         again = sides.by_dpip("install", "lamp")
-        assert (again.left_to_pip, again.files) == ("", complete), moment.name
+        assert (again.fallback_to_pip, again.files) == ("", complete), moment.name
 
 
 @pytest.mark.parametrize(
@@ -129,16 +129,16 @@ def test_the_same_command_repairs_what_a_kill_has_left(sides: Sides) -> None:
         ({"odd-1.0.data/scripts/activate": b""}, "would replace"),
     ],
 )
-def test_an_odd_wheel_is_left_to_pip(
+def test_an_odd_wheel_falls_back_to_pip(
     sides: Sides, index: FixtureIndex, files: dict[str, bytes], reason: str
 ) -> None:
     index.add("odd", wheel("odd", "1.0", files=files))
-    assert reason in sides.compare("install", "lamp", "odd").left_to_pip
+    assert reason in sides.compare("install", "lamp", "odd").fallback_to_pip
 
 
 def test_a_wrong_file_changes_nothing(sides: Sides, index: FixtureIndex) -> None:
     index.switches.wrong_bytes = True
-    assert "sha256 is" in sides.compare("install", "lamp").left_to_pip
+    assert "sha256 is" in sides.compare("install", "lamp").fallback_to_pip
 
 
 def test_bytecode_is_compiled_once_and_again_if_it_is_damaged(sides: Sides) -> None:

@@ -1,4 +1,4 @@
-"""The choice between the two ways, and dpip's way through a node."""
+"""The choice between the fast path and pip, and the fast path through a node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.features.install.decision import check_environment, check_options
 from dpip.features.install.environment import PipFacts, PythonFacts
-from dpip.features.install.options import LeftToPip, parse_arguments, with_settings
+from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
 from dpip.node.deleted_files import WHY_DELETED
 
 
@@ -44,7 +44,7 @@ def test_only_known_options_are_handled(line: str, settings: dict[str, str], rea
         check_options(with_settings(parse_arguments(line.split()), [settings]))
 
     if reason:
-        with pytest.raises(LeftToPip, match=reason):
+        with pytest.raises(FallbackToPip, match=reason):
             check()
     else:
         check()
@@ -57,7 +57,7 @@ def test_only_known_options_are_handled(line: str, settings: dict[str, str], rea
 def test_only_the_pips_that_were_compared_are_handled(version: str, *, is_known: bool) -> None:
     pip = PipFacts(version, "", "", [], {}, [], [], "")
     python = PythonFacts("", (3, 12, 0), "", [], {}, None, None, pip)
-    refusal = pytest.raises(LeftToPip, match=f"does not know pip {version}")
+    refusal = pytest.raises(FallbackToPip, match=f"does not know pip {version}")
     with contextlib.nullcontext() if is_known else refusal:
         check_environment(parse_arguments(["download", "lamp"]), python, pip)
 
@@ -106,7 +106,7 @@ def test_a_file_that_is_named_by_its_hash_installs_after_its_index_has_deleted_i
 
 
 @pytest.mark.process
-def test_a_home_with_private_packages_takes_the_fast_way(tmp_path: Path) -> None:
+def test_a_home_with_private_packages_takes_the_fast_path(tmp_path: Path) -> None:
     home = Path(os.environ["DPIP_HOME"])
     with FixtureIndex() as index, node(home, "--index-url", index.url) as running:
         index.add("lamp", wheel("lamp", "1.0"))

@@ -104,9 +104,9 @@ def test_files_modes_scripts_and_bytecode(sides: Sides) -> None:
     done = sides.compare("install", "Lamp")
     assert "Successfully installed Bulb-2.0 Lamp-1.0\n" in done.output
     # These take the bytecode from the store.
-    assert not sides.compare("install", "lamp").left_to_pip
-    assert not sides.compare("install", "lamp", SOURCE_DATE_EPOCH="1700000000").left_to_pip
-    assert not sides.compare("install", "lamp", PIP_NO_COMPILE="off").left_to_pip
+    assert not sides.compare("install", "lamp").fallback_to_pip
+    assert not sides.compare("install", "lamp", SOURCE_DATE_EPOCH="1700000000").fallback_to_pip
+    assert not sides.compare("install", "lamp", PIP_NO_COMPILE="off").fallback_to_pip
 
 
 @pytest.mark.full_except("pip")
@@ -115,14 +115,14 @@ def test_an_unusual_path_and_umask(tmp_path: Path, index: FixtureIndex, pip: str
     before = os.umask(0o077)
     try:
         with Sides(tmp_path, pip, "a café") as sides:
-            assert not sides.compare("install", "lamp", "-i", index.url).left_to_pip
+            assert not sides.compare("install", "lamp", "-i", index.url).fallback_to_pip
     finally:
         os.umask(before)
 
 
 @pytest.mark.full_except("pip")
 def test_pip_uninstalls_all_that_dpip_has_installed(sides: Sides) -> None:
-    assert not sides.by_dpip("install", "lamp").left_to_pip
+    assert not sides.by_dpip("install", "lamp").fallback_to_pip
     assert sides.by_pip("check").code == 0
     assert sides.by_pip("freeze").output == "bulb==2.0\nlamp==1.0\n"
     assert sides.by_pip("uninstall", "-y", "lamp", "bulb").code == 0
@@ -133,12 +133,12 @@ def test_hashes(sides: Sides, index: FixtureIndex) -> None:
     lamp, (old, new) = index.projects["lamp"][0], index.projects["bulb"]
     path, first = sides.folder / "r.txt", f"lamp==1.0 \\\n    --hash=sha256:{lamp.sha256}\n"
     path.write_text(f"{first}bulb==1.0 --hash=sha256:{old.sha256}")
-    assert not sides.compare("install", "-r", "r.txt").left_to_pip
+    assert not sides.compare("install", "-r", "r.txt").fallback_to_pip
     path.write_text(first)
-    assert "bulb is not pinned" in sides.compare("install", "-r", "r.txt").left_to_pip
+    assert "bulb is not pinned" in sides.compare("install", "-r", "r.txt").fallback_to_pip
     path.write_text(f"{first}bulb==1.0 --hash=sha256:{new.sha256}")
     index.switches.hashes = False
-    assert "none of the required" in sides.compare("install", "-r", "r.txt").left_to_pip
+    assert "none of the required" in sides.compare("install", "-r", "r.txt").fallback_to_pip
 
 
 def test_a_lock_file_needs_no_page(tmp_path: Path, index: FixtureIndex) -> None:
@@ -150,7 +150,7 @@ def test_a_lock_file_needs_no_page(tmp_path: Path, index: FixtureIndex) -> None:
         lines += [f'wheels = [{{url = "{url}", hashes = {{{hashes}}}}}]']
     (tmp_path / "pylock.toml").write_text("\n".join(lines))
     with Sides(tmp_path, "pip") as sides:
-        assert not sides.compare("install", "-r", "pylock.toml", "-i", index.url).left_to_pip
+        assert not sides.compare("install", "-r", "pylock.toml", "-i", index.url).fallback_to_pip
     assert index.count("/simple/") == 0
 
 
@@ -160,7 +160,7 @@ def test_a_wheel_without_a_metadata_file_is_requested_only_once(
     index.switches.metadata = False
     large = wheel("desk", "1.0", files={"desk/wood.bin": os.urandom(2**18)})
     index.add("desk", large)
-    assert not sides.by_dpip("install", "desk").left_to_pip
+    assert not sides.by_dpip("install", "desk").fallback_to_pip
     assert index.count(f"/packages/{large.filename}") == 1
 
 
@@ -169,7 +169,7 @@ def test_download_for_another_platform(sides: Sides, index: FixtureIndex) -> Non
     for tags in ("cp312-cp312-win_amd64", "cp310-abi3-win_amd64", "cp312-cp312-win32"):
         index.add("bulb", dataclasses.replace(plain, filename=f"bulb-2.0-{tags}.whl"))
     argv = ["download", "lamp", "-d", "saved", "--platform=win_amd64", "--python-version", "3.12"]
-    assert "--only-binary" in sides.compare(*argv).left_to_pip
+    assert "--only-binary" in sides.compare(*argv).fallback_to_pip
     done = sides.compare(*argv, "--only-binary", ":all:")
     assert "Saved ./saved/bulb-2.0-cp312-cp312-win_amd64.whl" in done.output
 
@@ -182,7 +182,9 @@ def test_settings_in_files_and_a_folder_of_links(sides: Sides) -> None:
     path.write_text("[global]\npre = no\nfind-links = links\n[install]\npre = yes")
     assert "bulb-3.0a1" in sides.compare("install", "bulb", PIP_CONFIG_FILE=str(path)).output
     path.write_text("[global]\nnew-in-pip = yes")
-    assert "new-in-pip" in sides.compare("install", "bulb", PIP_CONFIG_FILE=str(path)).left_to_pip
+    assert (
+        "new-in-pip" in sides.compare("install", "bulb", PIP_CONFIG_FILE=str(path)).fallback_to_pip
+    )
 
 
 @pytest.mark.full_except("pip---index-url={}")
@@ -194,7 +196,7 @@ def test_a_page_of_a_type_that_pip_does_not_read_is_left_to_it(
     _, body = index.page("bulb")
     monkeypatch.setattr(index, "page", lambda _name: ("application/xhtml+xml", body))
     argv = ["install", "bulb", option.format(index.url), *["--no-index"] * ("links" in option)]
-    assert "Content-Type" in sides.compare(*argv).left_to_pip
+    assert "Content-Type" in sides.compare(*argv).fallback_to_pip
     assert sides.by_pip(*argv).code == 1
 
 
@@ -207,7 +209,9 @@ def test_pip_builds_a_project_and_a_source_archive(sides: Sides, index: FixtureI
         (sides.folder / "room" / name).write_bytes(data)
     done = sides.compare("install", "-e", "./room[lit]", "--no-build-isolation")
     assert "Successfully installed bulb-1.0 room-1.0 wire-1.0" in done.output
-    assert not sides.compare("download", "wire", "-d", "saved", "--no-build-isolation").left_to_pip
+    assert not sides.compare(
+        "download", "wire", "-d", "saved", "--no-build-isolation"
+    ).fallback_to_pip
 
 
 @pytest.mark.full_except("pip")
@@ -217,8 +221,8 @@ def test_a_version_that_pip_drops_can_leave_a_trace(sides: Sides, index: Fixture
         "desk", wheel("desk", "1.0", requires=["bulb"]), wheel("desk", "2.0", requires=["bulb<2"])
     )
     index.add("room", wheel("room", "1.0", requires=["desk<2"]))
-    assert "order of pip's work" in sides.compare("install", "desk", "room").left_to_pip
-    assert not sides.compare("install", "room").left_to_pip
+    assert "order of pip's work" in sides.compare("install", "desk", "room").fallback_to_pip
+    assert not sides.compare("install", "room").fallback_to_pip
 
 
 @pytest.mark.parametrize(("pip", "is_certain"), [("pip", True), ("old-pip", False)])
@@ -231,7 +235,7 @@ def test_only_newer_pips_apply_a_cap_with_extras_from_the_start(
     index.add("room", wheel("room", "1.0", requires=["desk"]))
     with Sides(tmp_path, pip) as sides:
         done = sides.compare("install", "room", "desk[oak]<2", "-i", index.url)
-    assert (not done.left_to_pip) == is_certain
+    assert (not done.fallback_to_pip) == is_certain
 
 
 def test_a_release_that_requires_what_is_not_there_is_passed_over(
@@ -248,4 +252,4 @@ def test_a_conflict_with_an_installed_package_is_reported(sides: Sides) -> None:
     assert (
         "desk 1.0 requires bulb<2, but you have bulb 2.0" in sides.compare("install", "bulb").output
     )
-    assert "desk 1.0 may have to be replaced" in sides.compare("install", "desk>1").left_to_pip
+    assert "desk 1.0 may have to be replaced" in sides.compare("install", "desk>1").fallback_to_pip

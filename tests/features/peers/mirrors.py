@@ -17,13 +17,13 @@ from dpip.cache.pages.cache import PageCache
 from dpip.cache.pages.clients import NodeClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.writes import PageWrites
-from dpip.features.peers.news.database import PeerDatabase
-from dpip.features.peers.news.handlers import NewsHandlers
-from dpip.features.peers.news.importer import NewsImporter
-from dpip.features.peers.news.index_heads import IndexHeads
-from dpip.features.peers.news.publisher import NewsPublisher
-from dpip.features.peers.news.rids import KINDS, IpnsName
-from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
+from dpip.features.peers.events.database import PeerDatabase
+from dpip.features.peers.events.handlers import EventHandlers
+from dpip.features.peers.events.importer import EventImporter
+from dpip.features.peers.events.index_heads import IndexHeads
+from dpip.features.peers.events.publisher import EventPublisher
+from dpip.features.peers.events.rids import KINDS, IpnsName
+from dpip.features.peers.events.trust import Trust, TrustPolicy, key_hashes
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.catalog import Catalog
 from koinode import Cache, KnowledgeObject, KnowledgeSource
@@ -50,8 +50,8 @@ class Parts:
     catalog: Catalog
     ledger: PeerDatabase
     pages: PageCache
-    adopter: NewsImporter
-    announcer: NewsPublisher
+    adopter: EventImporter
+    announcer: EventPublisher
 
     def close(self) -> None:
         self.catalog.close()
@@ -71,7 +71,7 @@ class Mirrors(Ring):
         self.settle()
 
     def settle(self, *, rounds: int = 200) -> None:
-        """Exchange news until nothing changes; while nodes join, until they know each other."""
+        """Exchange events until nothing changes; while nodes join, until they know each other."""
         super().settle(rounds=2 if self._joining else rounds)
 
     def _make(self, number: int) -> NodeInterface:
@@ -82,11 +82,11 @@ class Mirrors(Ring):
         catalog = Catalog(home / "cache.db")
         trust = Trust(key_hashes([] if number == SOURCE else self.trusted), PrivateNames())
         pages = self._pages(number, catalog)
-        adopter = NewsImporter(
+        adopter = EventImporter(
             catalog=catalog, database=ledger, cache=cache, pages=pages, trust=trust
         )
         heads = IndexHeads(MemoryRecords(), lambda: (), lambda: 0)
-        listener = NewsHandlers(trust, heads, on_news=adopter.add_news, on_hint=adopter.recheck)
+        listener = EventHandlers(trust, heads, on_event=adopter.add_event, on_hint=adopter.recheck)
         self._options = {
             "cache": cache,
             "handlers": [*coordinator_handlers, *listener.handlers],
@@ -94,7 +94,7 @@ class Mirrors(Ring):
         }
         node = super()._make(number)
         node.network.undated = frozenset({IpnsName})
-        announcer = NewsPublisher(
+        announcer = EventPublisher(
             catalog,
             ledger,
             node.processor,
@@ -124,7 +124,7 @@ class Mirrors(Ring):
         """Request a page from a mirror with an index."""
         with contextlib.suppress(ProjectNotFound, UpstreamUnavailable):
             await self.parts[number].pages.refresh(name)
-        # News are made from what the catalog has stored.
+        # Events are made from what the catalog has stored.
 
     def hears(self, number: int, sender: int, kobj: KnowledgeObject) -> None:
         """Send a single event from one mirror to another."""
@@ -140,14 +140,14 @@ class Mirrors(Ring):
         self[number].processor.flush_kobj_queue()
 
     async def turn(self, number: int) -> int:
-        """Publish and import news of a mirror; return the number of changes."""
+        """Publish and import events about a mirror; return the number of changes."""
         parts = self.parts[number]
         pending = len(parts.ledger.pending())
         await parts.adopter.step()
         return pending + parts.announcer.step()
 
     async def converge(self, *, rounds: int = 60, steps: int = 20) -> None:
-        """Exchange news until no node has any left."""
+        """Exchange events until no node has any left."""
         for _ in range(rounds):
             before = self.network.requests
             self.settle(rounds=steps)

@@ -1,4 +1,4 @@
-"""News of a project that has become private reaches no peer."""
+"""Events about a project that has become private reach no peer."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import pytest
 from tests.features.peers.own_index import PrivateNames
 from tests.ipfs.in_memory import MemoryRecords
 
-from dpip.features.peers.news.handlers import NewsHandlers
-from dpip.features.peers.news.index_heads import IndexHeads
-from dpip.features.peers.news.records import claim_of, file_contents, project_contents
-from dpip.features.peers.news.rids import KINDS, PrivateRelease, PypiFile, PypiProject
-from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
+from dpip.features.peers.events.handlers import EventHandlers
+from dpip.features.peers.events.index_heads import IndexHeads
+from dpip.features.peers.events.records import claim_of, file_contents, project_contents
+from dpip.features.peers.events.rids import KINDS, PrivateRelease, PypiFile, PypiProject
+from dpip.features.peers.events.trust import Trust, TrustPolicy, key_hashes
 from dpip.simple.model import File, Project
 from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, NodeInterface
 from koinode.processor.default_handlers import coordinator_handlers
@@ -51,7 +51,7 @@ class Pair(Ring):
             PrivateNames("secret") if mine else PrivateNames(),
         )
         heads = IndexHeads(MemoryRecords(), lambda: (), lambda: 0)
-        listener = NewsHandlers(trust, heads, on_news=lambda *_: None, on_hint=lambda *_: None)
+        listener = EventHandlers(trust, heads, on_event=lambda *_: None, on_hint=lambda *_: None)
         self._options = {
             "handlers": [*coordinator_handlers, *listener.handlers],
             "policy": TrustPolicy(trust),
@@ -63,7 +63,7 @@ class Pair(Ring):
         return node
 
 
-def news(name: str) -> list[KnowledgeObject]:
+def events(name: str) -> list[KnowledgeObject]:
     filename = f"{name}-1.0.tar.gz"
     file = File(filename, f"http://host.invalid/{filename}", {"sha256": "0" * 64}, size=1)
     claims = (
@@ -79,7 +79,7 @@ def news(name: str) -> list[KnowledgeObject]:
 @pytest.fixture
 def ring(tmp_path: Path) -> Iterator[Pair]:
     with Pair(tmp_path) as ring:
-        ring[HOST].processor.accept(news("secret") + news("public"))
+        ring[HOST].processor.accept(events("secret") + events("public"))
         ring.settle()
         yield ring
 
@@ -98,7 +98,7 @@ def seen(ring: Pair, number: int) -> set[RID]:
     return found
 
 
-def test_other_nodes_get_no_news_of_private_packages(ring: Pair) -> None:
+def test_other_nodes_get_no_events_of_private_packages(ring: Pair) -> None:
     assert ring[OTHER].cache.exists(PUBLIC)
     assert not ring[OTHER].cache.exists(SECRET)
     assert not ring[OTHER].cache.exists(SECRET_FILE)
@@ -127,15 +127,15 @@ def test_journal_and_deletions_are_hidden(ring: Pair) -> None:
             assert not any("secret" in rid for rid in told(page))
 
 
-def test_unsigned_request_gets_no_private_news(ring: Pair) -> None:
+def test_unsigned_request_gets_no_private_events(ring: Pair) -> None:
     handler = ring[HOST].network.response_handler
     assert SECRET not in handler.fetch_rids(FetchRids()).rids
     assert handler.fetch_bundles(FetchBundles([SECRET])).not_found == [SECRET]
 
 
-def test_private_news_is_not_queued_for_other_nodes(ring: Pair) -> None:
+def test_private_events_are_not_queued_for_other_nodes(ring: Pair) -> None:
     ring.kill(OTHER)
-    ring[HOST].processor.accept(news("secret")[:1])
+    ring[HOST].processor.accept(events("secret")[:1])
     for rid in (SECRET, PUBLIC):
         ring[HOST].processor.handle(bundle=Bundle.generate(rid, {"name": rid.name, "serial": 2}))
     ring[HOST].processor.flush_kobj_queue()

@@ -59,7 +59,7 @@ def test_peers_can_be_added_inspected_and_removed(tmp_path: Path) -> None:
         assert filenames(a.url, "demo")
         _two_nodes_meet(a, b)
         _what_is_known_is_shown(b)
-        _news_is_followed(a, b, index)
+        _events_are_followed(a, b, index)
         _a_deletion_is_shown(a, b, index)
         _a_dropped_node_stays_dropped(a, b, index)
         b.stop()
@@ -100,7 +100,7 @@ def _what_is_known_is_shown(b: AnyNode) -> None:
     assert json.loads(dpip("peers", "--json", DPIP_HOME=str(b.home)).stdout) == peers(b, "list")
 
 
-def _news_is_followed(a: AnyNode, b: AnyNode, index: FixtureIndex) -> None:
+def _events_are_followed(a: AnyNode, b: AnyNode, index: FixtureIndex) -> None:
     command = [sys.executable, "-m", "dpip", "peers", "events", "--follow", "--json", "-n", "1"]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, text=True, env={**os.environ, "DPIP_HOME": str(b.home)}

@@ -19,7 +19,7 @@ from tests.programs import ROOT
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.features.peers.news.rids import PrivateRelease, PypiVerdict
+from dpip.features.peers.events.rids import PrivateRelease, PypiSignedRule
 from dpip.features.peers.status import KoiState
 from dpip.store.databases import Databases
 from koinode import RID, KnowledgeSource, NodeInterface
@@ -154,7 +154,7 @@ def test_the_bot_of_the_guide_prints_all_events(office: AnyNode, index: FixtureI
 
 
 def test_a_bot_that_gets_a_token_later_catches_up(office: AnyNode) -> None:
-    with subscriber(office, "other"):  # a node without peers creates no news
+    with subscriber(office, "other"):  # a node without peers creates no events
         upload(office, "acme-tool", "1.0")
         until(lambda: "orn:pypi.private:acme-tool/1.0" in stored(office))
     wait_for_queues(office)
@@ -192,7 +192,7 @@ def subscriber(office: AnyNode, name: str, token: str = "") -> Iterator[NodeInte
         folder / "cache",
         first_contact=f"{rid(office.url)}@{office.url}/koi-net",
         first_contact_token=token,
-        rid_types_of_interest=[PrivateRelease, PypiVerdict],
+        rid_types_of_interest=[PrivateRelease, PypiSignedRule],
     )
 
     def is_approved() -> bool:
@@ -225,7 +225,7 @@ def answers(asker: NodeInterface, office: AnyNode, guessed: list[RID]) -> list[s
 
 
 @pytest.mark.parametrize("end", ["revoked", "expired"])
-def test_private_news_needs_a_token_in_each_request(office: AnyNode, end: str) -> None:
+def test_private_events_need_a_token_in_each_request(office: AnyNode, end: str) -> None:
     # Both are on loopback, which `private_readers` has by default.
     with (
         subscriber(office, "reader", new_token(office)) as reader,
@@ -266,7 +266,7 @@ def test_private_news_needs_a_token_in_each_request(office: AnyNode, end: str) -
 
 
 def assert_only_for_readers(office: AnyNode, secret: str) -> None:
-    """Assert that a text is in the verdicts that a reader gets, and in none for a stranger."""
+    """Assert that a text is in the signed rules that a reader gets, and in none for a stranger."""
     guessed = [RID.from_string(each) for each in stored(office)]
     with (
         subscriber(office, "reader", new_token(office)) as reader,
@@ -345,7 +345,7 @@ def test_a_release_is_new_once_and_forgotten_when_deleted(
         until(lambda: "orn:pypi.private:acme-tool/1.0" in stored(office))
         index.add("acme-tool")
         command(office, "private", "extend", "acme-tool")
-        del index.projects["acme-tool"]  # its page would be public news of the same name
+        del index.projects["acme-tool"]  # its page would be a public event with the same name
         upload(office, "acme-tool", "1.0+patch")
         until(lambda: "orn:pypi.private:acme-tool/1.0+patch" in stored(office))
         command(office, "private", "give-back", "acme-tool", "--delete")
@@ -371,7 +371,7 @@ def test_the_token_is_sent_to_the_first_contact_alone(office: AnyNode, tmp_path:
         assert rid(other.url) in map(str, found.rids)
 
 
-def test_a_deleted_upload_is_no_public_news_after_the_loss_of_the_catalog(
+def test_a_deleted_upload_is_no_public_event_after_the_loss_of_the_catalog(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
     with node(tmp_path / "office", "--index-url", index.url) as office:

@@ -13,11 +13,11 @@ from tests.node.nodes import dpip, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-from dpip.features.peers.news.handlers import NewsHandlers
-from dpip.features.peers.news.index_heads import IndexHeads, head_contents, read_head
-from dpip.features.peers.news.records import BadClaim
-from dpip.features.peers.news.rids import IpnsName
-from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
+from dpip.features.peers.events.handlers import EventHandlers
+from dpip.features.peers.events.index_heads import IndexHeads, head_contents, read_head
+from dpip.features.peers.events.records import BadClaim
+from dpip.features.peers.events.rids import IpnsName
+from dpip.features.peers.events.trust import Trust, TrustPolicy, key_hashes
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import IpfsError, NotFound
 from dpip.ipfs.ipns.keys import PrivateKey, parse_name
@@ -57,8 +57,8 @@ class Mirrors(Ring):
 
     def _make(self, number: int) -> NodeInterface:
         trust = Trust(frozenset(), PrivateNames(), is_followed=self.heads[number].is_followed)
-        listener = NewsHandlers(
-            trust, self.heads[number], on_news=lambda *_: None, on_hint=lambda *_: None
+        listener = EventHandlers(
+            trust, self.heads[number], on_event=lambda *_: None, on_hint=lambda *_: None
         )
         self._options = {
             "handlers": [*coordinator_handlers, *listener.handlers],

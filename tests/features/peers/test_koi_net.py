@@ -25,7 +25,7 @@ DEMO = f"{FILE}:demo/demo-1.0-py3-none-any.whl"
 
 
 def subscriber(release: str, kind: str, home: Path, mirror: AnyNode) -> Child:
-    """Return a node of the reference implementation that subscribes to package news."""
+    """Return a node of the reference implementation that subscribes to package events."""
     contact = f"{mirror.url}/koi-net"
     if release in SIGNED:
         contact = f"{rid(mirror.url)}@{contact}"
@@ -34,9 +34,9 @@ def subscriber(release: str, kind: str, home: Path, mirror: AnyNode) -> Child:
 
 
 def subscribe(child: Child, source: str) -> None:
-    """Wait until the child's subscription to package news is approved.
+    """Wait until the child's subscription to package events is approved.
 
-    Releases of the plain wire ask by themselves for news of nodes only, and then for more.
+    Releases of the plain wire ask by themselves for events about nodes only, and then for more.
     """
 
     def edges() -> dict[str, dict[str, Any]]:
@@ -119,10 +119,10 @@ def test_reference_node_subscribes_to_packages(tmp_path: Path, release: str, kin
 
 @pytest.mark.full_except("2.1.2")
 @pytest.mark.parametrize("release", ["2.1.2", "1.0.0"])
-def test_reference_node_gets_earlier_news(tmp_path: Path, release: str) -> None:
+def test_reference_node_gets_earlier_events(tmp_path: Path, release: str) -> None:
     """A node that joins later lists and fetches the objects of its types."""
     plain = str(release not in SIGNED).lower()
-    # Other nodes make no news before they have a peer.
+    # Other nodes make no events before they have a peer.
     make_mirror(tmp_path / "mirror", {})
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"))

@@ -1,4 +1,4 @@
-"""News between mirrors in one process, with partitions, attackers and crashes.
+"""Events between mirrors in one process, with partitions, attackers and crashes.
 
 The fast tests use six mirrors, because joining takes long with twenty.
 """
@@ -54,7 +54,7 @@ def same_everywhere(mirrors: Mirrors) -> None:
 
 
 @pytest.mark.parametrize("count", MANY)
-def test_all_kinds_of_news_reach_all_nodes(tmp_path: Path, count: int) -> None:
+def test_all_kinds_of_events_reach_all_nodes(tmp_path: Path, count: int) -> None:
     async def told(mirrors: Mirrors) -> None:
         for name in NAMES:
             release(mirrors, name, 1)
@@ -136,14 +136,14 @@ def test_untrusted_node_changes_nothing(tmp_path: Path, count: int) -> None:
     story(told, tmp_path, count)
 
 
-def test_page_is_unchanged_while_news_is_incomplete(tmp_path: Path) -> None:
-    """News of files arrives before that of their project, and is no deletion."""
+def test_page_is_unchanged_while_events_are_incomplete(tmp_path: Path) -> None:
+    """Events about files arrive before the one about their project, and are no deletion."""
 
     async def told(mirrors: Mirrors) -> None:
         release(mirrors, NAMES[0], 1)
         for number in (SOURCE, RELAY):
             await mirrors.look(number, NAMES[0])
-        file, project = mirrors.parts[SOURCE].announcer.news(NAMES[0])
+        file, project = mirrors.parts[SOURCE].announcer.events(NAMES[0])
         for kobj in (file, project):
             mirrors.hears(RELAY, SOURCE, kobj)
             await mirrors.parts[RELAY].adopter.step()
@@ -156,7 +156,7 @@ def test_page_is_unchanged_while_news_is_incomplete(tmp_path: Path) -> None:
         release(mirrors, NAMES[0], 2)
         await mirrors.look(SOURCE, NAMES[0])
         await mirrors.look(RELAY, NAMES[0])
-        mirrors.hears(RELAY, SOURCE, mirrors.parts[SOURCE].announcer.news(NAMES[0])[0])
+        mirrors.hears(RELAY, SOURCE, mirrors.parts[SOURCE].announcer.events(NAMES[0])[0])
         await mirrors.parts[RELAY].adopter.step()
         assert mirrors.shown(RELAY, NAMES[0]) == mirrors.truth(NAMES[0])
 
@@ -177,11 +177,11 @@ def test_yank_is_imported_although_the_page_was_confirmed_later(tmp_path: Path) 
         await mirrors.look(RELAY, name)
         mirrors.index.pages[name] = yanked
         await mirrors.look(SOURCE, name)
-        news = mirrors.parts[SOURCE].announcer.news(name)
+        events = mirrors.parts[SOURCE].announcer.events(name)
         mirrors.index.pages[name] = old
         mirrors.clock.advance(60)
         await mirrors.look(RELAY, name)
-        for kobj in news:
+        for kobj in events:
             mirrors.hears(RELAY, SOURCE, kobj)
         await mirrors.parts[RELAY].adopter.step()
         for _ in range(2):
@@ -204,7 +204,7 @@ def test_a_yank_does_not_turn_the_page_of_the_team_into_the_peers(tmp_path: Path
         await mirrors.look(SOURCE, name)
         copy = Fetched(forged, Validators(sender=TEAM_SENDER))
         await store_page(catalog, name, copy, now=mirrors.clock().timestamp() + 60)
-        for kobj in mirrors.parts[SOURCE].announcer.news(name):
+        for kobj in mirrors.parts[SOURCE].announcer.events(name):
             mirrors.hears(RELAY, SOURCE, kobj)
         await mirrors.parts[RELAY].adopter.step()
         assert catalog.tombstones(name), "the yank is imported"
@@ -233,7 +233,7 @@ def test_a_deletion_is_forgotten_with_the_peer_that_has_reported_it(tmp_path: Pa
     story(told, tmp_path, 3)
 
 
-def test_news_of_a_lost_node_spreads_through_its_peers(tmp_path: Path) -> None:
+def test_events_of_a_lost_node_spread_through_its_peers(tmp_path: Path) -> None:
     async def told(mirrors: Mirrors) -> None:
         release(mirrors, NAMES[0], 1)
         await mirrors.look(SOURCE, NAMES[0])
@@ -260,7 +260,7 @@ SEEDS = [*range(3), *(pytest.param(seed, marks=pytest.mark.full) for seed in ran
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_crashes_at_any_time_lose_nothing(tmp_path: Path, seed: int) -> None:
-    """Random releases, deletions, false news, crashes and partitions, then convergence."""
+    """Random releases, deletions, false events, crashes and partitions, then convergence."""
     random = Random(seed)
     count = random.choice([3, 5, 8])
 

@@ -21,19 +21,19 @@ pytestmark = pytest.mark.process
     "count",
     [3, pytest.param(20, marks=[pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600)])],
 )
-def test_news_spreads_in_a_network_of_processes(tmp_path: Path, count: int) -> None:
+def test_events_spread_in_a_network_of_processes(tmp_path: Path, count: int) -> None:
     first = wheel("demo", "1.0", size=100_000)
     # The first node has to give up on a peer that is stopped.
     with network(tmp_path, count, **expiring(peer_response=0.5)) as net:
         net.index.add("demo", first)
-        _news_reaches_all(net)
+        _events_reach_all(net)
         _a_file_comes_from_peers(net, first.content)
         _a_liar_is_not_believed(net)
         _a_stopped_and_a_killed_node_catch_up(net)
         _a_quarantine_hides_everywhere(net)
 
 
-def _news_reaches_all(net: Network) -> None:
+def _events_reach_all(net: Network) -> None:
     assert len(filenames(net.nodes[0].url, "demo")) == 1
     net.spread(lambda url: len(filenames(url, "demo")) == 1)
 

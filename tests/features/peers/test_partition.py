@@ -65,7 +65,7 @@ class Halves:
 
     @property
     def offline(self) -> list[Member]:
-        """The nodes without an index: they only have news from peers."""
+        """The nodes without an index: they only have events from peers."""
         return self.members[2:]
 
     @property
@@ -137,7 +137,7 @@ def halves(home: Path, count: int) -> Iterator[Halves]:
 
 
 def hears_all(member: Member, count: int) -> bool:
-    """Return whether a node gets news from all others; a new node only gets it from some."""
+    """Return whether a node gets events from all others; a new node only gets them from some."""
     peers = KoiState(member.process.home / "koi").peers()
     return [peer["tells_us"] for peer in peers] == ["approved"] * (count - 1)
 
@@ -219,7 +219,7 @@ def test_partitioned_network_works_and_recovers(tmp_path: Path, count: int) -> N
 
 
 def _each_half_lives_on(net: Halves, north: Archive, south: Archive) -> None:
-    """Each half gets its own news and files, including deletions, but not those of the other."""
+    """Each half gets its own events and files, including deletions, but not those of the other."""
     for half, archive in (net.one, north), (net.other, south):
         assert get(half[0], archive) == archive.content
     net.upstream(503)

@@ -28,7 +28,7 @@ def spoken_of(home: Path, word: str) -> list[str]:
     return found
 
 
-def test_a_trusted_peer_gets_no_news_and_no_file_of_a_private_package(tmp_path: Path) -> None:
+def test_a_trusted_peer_gets_no_events_and_no_file_of_a_private_package(tmp_path: Path) -> None:
     private, flags = wheel("acme-tool", "1.0"), ("--offline",)
     with node(tmp_path / "b", *flags) as unknown:
         environ: dict[str, Any] = {"DPIP_TRUSTED_NODES": rid(unknown.url)}
@@ -39,7 +39,7 @@ def test_a_trusted_peer_gets_no_news_and_no_file_of_a_private_package(tmp_path: 
         with node(tmp_path / "b", *flags, *contact, DPIP_TRUSTED_NODES=rid(a.url)) as b:
             import_archives(a.home, private)
             assert filenames(a.url, "demo")
-            # News is published in order.
+            # Events are published in order.
             until(lambda: spoken_of(b.home, "pypi.project:demo"))
             assert spoken_of(b.home, "acme") == []
             # It is stored for readers, and waits in no queue.

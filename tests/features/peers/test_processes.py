@@ -12,15 +12,15 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.base.units import format_size
-from dpip.features.peers.news.handlers import NewsHandlers
-from dpip.features.peers.news.rids import PypiProject
+from dpip.features.peers.events.handlers import EventHandlers
+from dpip.features.peers.events.rids import PypiProject
 from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
 
 
 @pytest.mark.full
-def test_node_without_upstream_serves_news_of_a_trusted_node(tmp_path: Path) -> None:
+def test_node_without_upstream_serves_events_of_a_trusted_node(tmp_path: Path) -> None:
     with (
         FixtureIndex() as index,
         node_process(tmp_path / "a", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as a,
@@ -41,9 +41,9 @@ def test_node_without_upstream_serves_news_of_a_trusted_node(tmp_path: Path) -> 
 
 
 def test_untrusted_node_changes_nothing(tmp_path: Path) -> None:
-    real = NewsHandlers._pass_hint
+    real = EventHandlers._pass_hint
     with (
-        patch.object(NewsHandlers, "_pass_hint", autospec=True, side_effect=real) as passed_on,
+        patch.object(EventHandlers, "_pass_hint", autospec=True, side_effect=real) as passed_on,
         FixtureIndex() as index,
         node(tmp_path / "a", "--index-url", index.url) as a,
         node(tmp_path / "b", "--offline", "--first-contact", a.url) as b,
@@ -54,13 +54,13 @@ def test_untrusted_node_changes_nothing(tmp_path: Path) -> None:
         index.add("demo", wheel("demo", "1.0"))
         assert filenames(a.url, "demo")
         until(lambda: filenames(c.url, "demo"))
-        # Only `b` takes the news for a hint. That of the files has come before that of the project.
+        # Only `b` takes the events for hints. Those of the files came before that of the project.
         project = PypiProject("demo")
         until(lambda: any(call.args[1].rid == project for call in list(passed_on.call_args_list)))
         assert filenames(b.url, "demo") == []
 
 
-def test_node_trusted_later_sends_earlier_news(tmp_path: Path) -> None:
+def test_node_trusted_later_sends_earlier_events(tmp_path: Path) -> None:
     with FixtureIndex() as index, node(tmp_path / "a", "--index-url", index.url) as a:
         index.add("demo", wheel("demo", "1.0"))
         assert filenames(a.url, "demo")

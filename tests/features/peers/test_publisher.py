@@ -8,10 +8,10 @@ from unittest import mock
 import pytest
 from tests.waiting import until_async
 
-from dpip.features.peers.news import publisher
-from dpip.features.peers.news.database import PeerDatabase
-from dpip.features.peers.news.publisher import NewsPublisher
-from dpip.features.peers.news.rids import PypiProject
+from dpip.features.peers.events import publisher
+from dpip.features.peers.events.database import PeerDatabase
+from dpip.features.peers.events.publisher import EventPublisher
+from dpip.features.peers.events.rids import PypiProject
 from dpip.simple.model import Project
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import PageRecord
@@ -55,10 +55,10 @@ def change(catalog: Catalog, *names: str) -> None:
 
 def telling(
     catalog: Catalog, database: PeerDatabase, tmp_path: Path
-) -> tuple[NewsPublisher, Heard]:
+) -> tuple[EventPublisher, Heard]:
     heard = Heard()
     cache = Cache(tmp_path / "cache")
-    made = NewsPublisher(catalog, database, heard, cache, is_secret=never, is_private=never)  # type: ignore[arg-type]
+    made = EventPublisher(catalog, database, heard, cache, is_secret=never, is_private=never)  # type: ignore[arg-type]
     return made, heard
 
 
@@ -126,6 +126,6 @@ def test_404_of_upstream_removes_a_published_project(
     if was_published:
         cache.write(Bundle.generate(PypiProject("acme"), {}))
     catalog.put_absence(PageRecord("acme", 1.0, absent=True)).result()
-    made = NewsPublisher(catalog, database, Heard(), cache, is_secret=never, is_private=never)  # type: ignore[arg-type]
-    news = made.news("acme")
-    assert bool(news) is was_published
+    made = EventPublisher(catalog, database, Heard(), cache, is_secret=never, is_private=never)  # type: ignore[arg-type]
+    events = made.events("acme")
+    assert bool(events) is was_published

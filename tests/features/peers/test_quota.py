@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from tests.features.peers.own_index import PrivateNames
 
-from dpip.features.peers.news import quota
-from dpip.features.peers.news.quota import MAX_OBJECT, ROW_OVERHEAD, UnlistedNodeQuota
-from dpip.features.peers.news.trust import Trust, TrustPolicy, key_hashes
+from dpip.features.peers.events import quota
+from dpip.features.peers.events.quota import MAX_OBJECT, ROW_OVERHEAD, UnlistedNodeQuota
+from dpip.features.peers.events.trust import Trust, TrustPolicy, key_hashes
 from koinode import RID, Bundle, Cache, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
 from koinode.processor.policy import Facts
 from koinode.rid import KoiNetEdge
@@ -52,7 +52,7 @@ class Home:
         return self.hears(node, {"x": "x" * padding}, node, event)
 
 
-def test_package_news_is_only_stored_for_listed_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_package_events_are_only_stored_for_listed_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     home = Home(10, monkeypatch)
     assert not home.hears(NOTE, {}, STRANGER)
     assert home.hears(NOTE, {}, FRIEND)

@@ -7,19 +7,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dpip.features.peers.news.records import (
+from dpip.features.peers.events.records import (
     BadClaim,
     claim_of,
     digest_of,
+    events_of,
     file_contents,
-    news_of,
     page_of,
     project_contents,
     read_file,
     read_project,
-    removal_news,
+    removal_events,
 )
-from dpip.features.peers.news.rids import PypiFile, PypiProject
+from dpip.features.peers.events.rids import PypiFile, PypiProject
 from dpip.simple.model import File, Namespace, Project
 from koinode import Bundle, EventType
 
@@ -103,7 +103,7 @@ def test_file_without_hash_is_not_published() -> None:
     assert digest_of([file]) is None
     page = Project("demo", (file,))
     assert page_of(claim_of(page, None), ()) is None
-    [project] = news_of(page, page="bafy", cids={}, known=[], at=NOW)
+    [project] = events_of(page, page="bafy", cids={}, known=[], at=NOW)
     assert project.rid == PypiProject("demo")
 
 
@@ -136,17 +136,17 @@ def test_invalid_project_records(contents: Any) -> None:
 def test_deleted_files_come_before_the_project() -> None:
     kept = File("demo-2.tar.gz", "https://index.invalid/2", {"sha256": "0" * 64})
     gone = PypiFile("demo", "demo-1.tar.gz")
-    news = news_of(
+    events = events_of(
         Project("demo", (kept,)),
         page="bafy",
         cids={"0" * 64: "bafyfile"},
         known=[gone, PypiFile("demo", "demo-2.tar.gz")],
         at=NOW,
     )
-    assert [(str(one.rid), one.event_type) for one in news] == [
+    assert [(str(one.rid), one.event_type) for one in events] == [
         ("orn:pypi.file:demo/demo-2.tar.gz", None),
         ("orn:pypi.file:demo/demo-1.tar.gz", EventType.FORGET),
         ("orn:pypi.project:demo", None),
     ]
-    assert (news[0].contents or {})["cid"] == "bafyfile"
-    assert [one.event_type for one in removal_news("demo", [gone])] == [EventType.FORGET] * 2
+    assert (events[0].contents or {})["cid"] == "bafyfile"
+    assert [one.event_type for one in removal_events("demo", [gone])] == [EventType.FORGET] * 2

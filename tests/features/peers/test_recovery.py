@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from dpip.features.peers.news.database import PeerDatabase
-from dpip.features.peers.recovery import recover_identity, recover_news, recover_state
+from dpip.features.peers.events.database import PeerDatabase
+from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
 from koinode import Bundle, Cache, KoiNetNode
 from koinode.identity import NodeIdentity
 from koinode.protocol.node import NodeProfile, NodeType
@@ -75,17 +75,17 @@ def test_encrypted_key_is_never_replaced(tmp_path: Path) -> None:
     assert json.loads((tmp_path / "identity.json").read_bytes())["rid"] == str(before)
 
 
-def test_news_is_published_again_after_losing_its_database(tmp_path: Path) -> None:
+def test_events_are_published_again_after_losing_its_database(tmp_path: Path) -> None:
     with closing(PeerDatabase(tmp_path / "ledger.sqlite3")) as database:
         database.set_cursor(7, 40)
         with cache_of(tmp_path) as cache:
             cache.write(Bundle.generate(KoiNetNode("office", "a" * 64), {}))
-            recover_news(database, cache, 7)
+            recover_events(database, cache, 7)
         assert database.cursor(7) == 40
         for name in ("koi.sqlite3", "koi.spool"):
             (tmp_path / name).write_bytes(b"rubbish, more of it than a header has" * 100)
         recover_state(tmp_path)
         with cache_of(tmp_path) as cache:
-            recover_news(database, cache, 7)
+            recover_events(database, cache, 7)
         assert database.cursor(7) == 0
         assert (tmp_path / "koi.damaged-1.sqlite3").exists()

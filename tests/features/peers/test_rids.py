@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from dpip.features.peers.news.rids import IpnsName, PypiFile, PypiProject, project_of
+from dpip.features.peers.events.rids import IpnsName, PypiFile, PypiProject, project_of
 from dpip.ipfs.cid import LIBP2P_KEY
 from dpip.ipfs.ipns.keys import PrivateKey
 from koinode import RID

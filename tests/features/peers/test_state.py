@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dpip.features.peers.news.database import PeerDatabase
+from dpip.features.peers.events.database import PeerDatabase
 
 
 def test_pending_projects_are_stored(tmp_path: Path) -> None:
@@ -20,7 +20,7 @@ def test_pending_projects_are_stored(tmp_path: Path) -> None:
     again.close()
 
 
-def test_news_during_an_import_is_not_lost(tmp_path: Path) -> None:
+def test_an_event_during_an_import_is_not_lost(tmp_path: Path) -> None:
     database = PeerDatabase(tmp_path / "ledger.sqlite3")
     database.add_pending("demo")
     [(name, stamp)] = database.pending()

@@ -2,8 +2,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.features.peers.news.database import PeerDatabase
-from dpip.features.peers.news.trust import TrustTerms, load_terms, save_terms
+from dpip.features.peers.events.database import PeerDatabase
+from dpip.features.peers.events.trust import TrustTerms, load_terms, save_terms
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,9 +10,9 @@ from tests.features.peers.own_index import PrivateNames
 from tests.timeouts import patient
 
 from dpip.compose import build
-from dpip.features.peers.news.records import ProjectClaim, is_newer
-from dpip.features.peers.news.rids import PypiFile, PypiProject
-from dpip.features.peers.news.trust import Trust, TrustPolicy, Verdict, key_hashes
+from dpip.features.peers.events.records import ProjectClaim, is_newer
+from dpip.features.peers.events.rids import PypiFile, PypiProject
+from dpip.features.peers.events.trust import Trust, TrustDecision, TrustPolicy, key_hashes
 from dpip.settings import Settings
 from dpip.store.catalog.records import PageRecord
 from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
@@ -27,21 +27,23 @@ DEMO, SECRET = PypiProject("demo"), PypiProject("secret")
 
 
 @pytest.mark.parametrize(
-    ("rid", "sender", "verdict"),
+    ("rid", "sender", "decision"),
     [
-        (DEMO, FRIEND, Verdict.CLAIM),
-        (PypiFile("demo", "demo-1.tar.gz"), FRIEND, Verdict.CLAIM),
-        (DEMO, STRANGER, Verdict.HINT),
-        (DEMO, None, Verdict.HINT),
-        (DEMO, UUID, Verdict.HINT),
-        (SECRET, FRIEND, Verdict.IGNORE),
-        (SECRET, STRANGER, Verdict.IGNORE),
-        (RID.from_string("orn:other.kind:x"), FRIEND, Verdict.IGNORE),
+        (DEMO, FRIEND, TrustDecision.CLAIM),
+        (PypiFile("demo", "demo-1.tar.gz"), FRIEND, TrustDecision.CLAIM),
+        (DEMO, STRANGER, TrustDecision.HINT),
+        (DEMO, None, TrustDecision.HINT),
+        (DEMO, UUID, TrustDecision.HINT),
+        (SECRET, FRIEND, TrustDecision.IGNORE),
+        (SECRET, STRANGER, TrustDecision.IGNORE),
+        (RID.from_string("orn:other.kind:x"), FRIEND, TrustDecision.IGNORE),
     ],
     ids=str,
 )
-def test_which_nodes_are_trusted(rid: RID, sender: KoiNetNode | None, verdict: Verdict) -> None:
-    assert TRUST.judge(rid, sender) is verdict
+def test_which_nodes_are_trusted(
+    rid: RID, sender: KoiNetNode | None, decision: TrustDecision
+) -> None:
+    assert TRUST.judge(rid, sender) is decision
 
 
 def test_trust_depends_on_the_key_only() -> None:
@@ -73,13 +75,13 @@ def told(sender: KoiNetNode, event: EventType = EventType.UPDATE) -> KnowledgeOb
 
 @pytest.mark.parametrize("event", list(EventType))
 @pytest.mark.parametrize("source", [None, FRIEND, STRANGER])
-def test_only_trusted_nodes_change_news(source: KoiNetNode | None, event: EventType) -> None:
+def test_only_trusted_nodes_change_records(source: KoiNetNode | None, event: EventType) -> None:
     policy = TrustPolicy(TRUST)
     assert policy.admits(told(FRIEND, event), facts(source))
     assert not policy.admits(told(STRANGER, event), facts(source))
 
 
-def test_deleted_news_stays_deleted_until_it_is_newer() -> None:
+def test_a_deleted_page_stays_deleted_until_an_event_is_newer() -> None:
     policy = TrustPolicy(TRUST)
     assert not policy.admits(told(FRIEND, EventType.NEW), facts(None, NOW + timedelta(seconds=1)))
     assert policy.admits(told(FRIEND, EventType.NEW), facts(None, NOW - timedelta(seconds=1)))
@@ -105,7 +107,7 @@ def test_serials_take_precedence_over_times(
     assert is_newer(claim, NOW, None)
 
 
-def test_no_news_of_what_needed_a_login(tmp_path: Path) -> None:
+def test_no_events_of_what_needed_a_login(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with contextlib.aclosing(
             build(Settings(home=tmp_path, offline=True, timeouts=patient()))

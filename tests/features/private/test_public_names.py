@@ -37,7 +37,7 @@ async def upload(office: Office, archive: Archive) -> str:
 
 
 async def change(office: Office, name: str, **arguments: Any) -> None:
-    await office.server.features.private.changes[name](project="demo", user="root", **arguments)
+    await office.server.features.private.commands[name](project="demo", user="root", **arguments)
 
 
 async def files(office: Office, url: str, **headers: str) -> set[str] | int:
@@ -150,7 +150,7 @@ async def test_the_rules_know_an_upload_by_the_name_of_its_project(office: Offic
 async def test_a_file_of_a_snapshot_is_listed_beside_upstreams_at_once(office: Office) -> None:
     await change(office, "extend_project")
     (path := office.folder / PATCH.filename).write_bytes(PATCH.content)
-    add = office.server.features.private.changes["add_upload"]
+    add = office.server.features.private.commands["add_upload"]
     await add(path=str(path), project="demo", filename=PATCH.filename, sha256=PATCH.sha256)
     assert PATCH.filename in office.server.stored.catalog.file_urls(uploads_of("demo"))
 

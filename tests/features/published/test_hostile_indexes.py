@@ -60,7 +60,7 @@ async def from_dead_index(office: Office, index: str, name: str) -> list[str] | 
 
 
 @in_office()
-async def test_a_snapshot_stands_in_with_its_own_files_only(office: Office) -> None:
+async def test_the_snapshot_fallback_offers_its_own_files_only(office: Office) -> None:
     office.index.add("acme", THEIRS)
     root = await imported(office, [OURS], [])
     assert await from_dead_index(office, str(root), "acme") == [OURS.filename]

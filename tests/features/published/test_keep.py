@@ -9,7 +9,7 @@ import pytest
 from tests.ipfs.stores import delete, leaf_cids
 from tests.simple.fixture_index import wheel
 
-from dpip.features.published.keep import Keeper, fetch_dag
+from dpip.features.published.keep import Replicator, fetch_dag
 from dpip.features.published.tree import PublishedFile, put_file, write_project
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
@@ -58,9 +58,11 @@ def index(store: MemoryBlockstore, version: str, archive: CID, others: int = 0) 
     return directory.write().cid
 
 
-def keeper(archives: Archives, network: MemoryBlockstore) -> Keeper:
+def replicator(archives: Archives, network: MemoryBlockstore) -> Replicator:
     local = ArchiveBlockstore(archives)
-    return Keeper("name", local, FailoverBlockstore([local, network]), network, add_archives=True)
+    return Replicator(
+        "name", local, FailoverBlockstore([local, network]), network, add_archives=True
+    )
 
 
 def read(archives: Archives, root: CID, filename: str) -> bytes:
@@ -72,14 +74,14 @@ def test_used_projects_move_to_a_new_root_of_a_sharded_index(archives: Archives)
     network, archive = MemoryBlockstore(), stored(archives)
     old, new = (index(network, version, archive.root, others=2000) for version in "12")
     assert dag.load(network, new).kind is Kind.HAMT
-    keeper(archives, network).keep_pages(old, "demo")
+    replicator(archives, network).keep_pages(old, "demo")
     with pytest.raises(NotFound):
-        keeper(archives, MemoryBlockstore()).follow(new, lambda: False)
+        replicator(archives, MemoryBlockstore()).follow(new, lambda: False)
     collect(archives, grace=-10)
     assert DEMO.filename.encode() in read(archives, old, "index.html")
     # The follower has never requested it, and the publisher is about to leave.
     delete(network, [CID.of(DEMO.metadata or b"")])
-    keeper(archives, network).follow(new, lambda: False)
+    replicator(archives, network).follow(new, lambda: False)
     assert collect(archives, grace=-10).kept < 20
     assert not archives.store.has(old)
     assert read(archives, new, DEMO.filename) == DEMO.content
@@ -89,7 +91,7 @@ def test_used_projects_move_to_a_new_root_of_a_sharded_index(archives: Archives)
 def test_partial_pin_keeps_no_archive(archives: Archives) -> None:
     network, archive = MemoryBlockstore(), stored(archives)
     root = index(network, "1", archive.root)
-    keeper(archives, network).keep_pages(root, "demo")
+    replicator(archives, network).keep_pages(root, "demo")
     invalid = Block(CID.of(b"\xff", DAG_PB), b"\xff")
     archives.store.put([invalid])
     Pins(archives.store).add(invalid.cid, f"{PARTIAL}hostile")

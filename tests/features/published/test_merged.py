@@ -163,9 +163,13 @@ def test_unresponsive_publisher_delays_one_request(both: BothSides) -> None:
     assert both.index.asked["demo"] <= 1
 
 
-def test_news_from_peers_is_merged_too(both: BothSides) -> None:
-    news = asyncio.run(both.upstream.fetch("demo"))
-    assert names(asyncio.run(both.pages().filter_page("demo", news))) == {SHARED, PUBLISHED, PUBLIC}
+def test_a_page_from_peers_is_merged_too(both: BothSides) -> None:
+    announced = asyncio.run(both.upstream.fetch("demo"))
+    assert names(asyncio.run(both.pages().filter_page("demo", announced))) == {
+        SHARED,
+        PUBLISHED,
+        PUBLIC,
+    }
 
 
 def test_second_download_prefers_upstream(both: BothSides) -> None:

@@ -24,6 +24,7 @@ from dpip import settings
 from dpip.__main__ import main
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
+from dpip.features.published.fallback_files import fallback_files
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.own_index import publish
 from dpip.features.published.snapshot import (
@@ -34,7 +35,6 @@ from dpip.features.published.snapshot import (
     make_snapshot,
     write_car,
 )
-from dpip.features.published.stand_ins import stand_in_files
 from dpip.features.published.subscribed import PublishedIndex
 from dpip.home import Home
 from dpip.ipfs import car
@@ -381,14 +381,14 @@ def test_a_published_index_is_imported(use: Use, tmp_path: Path) -> None:
     assert b"data-yanked" in read(root, "oil/index.html")
 
 
-def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -> None:
+def test_only_a_snapshot_is_a_fallback_for_another_index(use: Use, tmp_path: Path) -> None:
     """Any other index may have a stranger's project under the name of a company's."""
     plain = chunked_anew(tmp_path, lambda tree: (tree / FILE_LIST).unlink())
     snapshot = export(tmp_path / "b.car", [OIL]).root
     for name in ("other.car", "b.car"):
         use(tmp_path / name)
 
-    async def stands_in(name: str, routes: dict[str, str]) -> object:
+    async def fallback_for(name: str, routes: dict[str, str]) -> object:
         with opened(settings.load().home) as archives:
             store = ArchiveBlockstore(archives)
             indexes = [
@@ -397,11 +397,11 @@ def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -
             source = Routes.from_patterns(routes).source_of(name)
             no_uploads: Any = None
             async with aclosing(indexes[0]), aclosing(indexes[1]):
-                return await stand_in_files(indexes, source, no_uploads, name)
+                return await fallback_files(indexes, source, no_uploads, name)
 
-    assert asyncio.run(stands_in("oil", {})) == {(OIL.filename, OIL.sha256)}
-    assert not asyncio.run(stands_in("oil", {"oil": "https://company.example/simple/"}))
-    assert not asyncio.run(stands_in("lamp", {}))
+    assert asyncio.run(fallback_for("oil", {})) == {(OIL.filename, OIL.sha256)}
+    assert not asyncio.run(fallback_for("oil", {"oil": "https://company.example/simple/"}))
+    assert not asyncio.run(fallback_for("lamp", {}))
 
 
 def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:

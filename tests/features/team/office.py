@@ -21,8 +21,8 @@ from tests.timeouts import patient
 from dpip.__main__ import main
 from dpip.base.invitation import Invitation
 from dpip.compose import CompleteNode, build
-from dpip.features.guard.rules import Action, Ruling, Subject
-from dpip.features.guard.store import RulingLog
+from dpip.features.guard.rules import Action, RuleEntry, Subject
+from dpip.features.guard.store import RuleLog
 from dpip.features.private.packages import PrivatePackages
 from dpip.node.http.server import serve
 from dpip.settings import Settings
@@ -97,8 +97,10 @@ class Office(contextlib.AsyncExitStack):
 
     async def rule(self, action: Action, subject: str, node: CompleteNode | None = None) -> None:
         node, until = node or self.server, time.time() + 3600 if action is Action.ALLOW else None
-        ruling = Ruling(action, Subject.parse(subject), "steals tokens", "root", time.time(), until)
-        RulingLog(node.stored.state).add(ruling)
+        entry = RuleEntry(
+            action, Subject.parse(subject), "steals tokens", "root", time.time(), until
+        )
+        RuleLog(node.stored.state).add(entry)
         await node.core.rules.reload()
 
     def route(self, pattern: str, source: str, node: CompleteNode | None = None) -> None:

@@ -146,8 +146,8 @@ async def test_wrong_bytes_from_the_address_of_the_team_are_not_served(office: O
 async def test_without_a_token_the_node_tells_nothing(office: Office) -> None:
     office.route("acme-*", "private")
     key = (await office.invite()).key
-    for question in (protocol.AskRules(), protocol.AskPage("acme-tool")):
-        request = msgspec.json.encode(protocol.TeamRequest("0", question))
+    for query in (protocol.AskRules(), protocol.AskPage("acme-tool")):
+        request = msgspec.json.encode(protocol.TeamRequest("0", query))
         for headers in ({}, {"authorization": "Bearer dpip-guess"}):
             async with office.session.post(
                 f"{office.url}/team/", data=request, headers=headers
@@ -178,7 +178,7 @@ async def test_an_answer_has_a_size_limit(office: Office) -> None:
             await asyncio.sleep(0)
 
     office.front = oversized
-    # The second question is for the key, whose answer is small.
+    # The second query is for the key, whose answer is small.
     for limit in ("100,000", "4,096"):
         status = await alice.node.features.team.status()
         assert status is not None

@@ -189,7 +189,7 @@ async def test_a_member_that_was_asleep_asks_before_it_serves(office: Office) ->
     assert await alice.download(BAD) == (200, BAD.content)
     await office.rule(Action.BLOCK, "demo==1.1")
 
-    # The lid is closed during a question, whose connection is dead afterwards.
+    # The lid is closed during a query, whose connection is dead afterwards.
     is_asking = asyncio.Event()
 
     async def unresponsive(*_: object) -> None:

@@ -17,11 +17,11 @@ from tests.features.private.test_public_names import upload
 from tests.features.team.office import Member, Office, dpip, in_office
 from tests.node import nodes, uploading
 from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.store.test_shared_state import guest_of
+from tests.store.test_shared_state import secondary_of
 from tests.timeouts import patient
 
 from dpip.base.invitation import Invitation
-from dpip.features.guard.rules import Action, Ruling, Subject
+from dpip.features.guard.rules import Action, RuleEntry, Subject
 from dpip.features.guard.store import team_rules
 from dpip.features.guard.team_rules import SignedReceipt, encode_rules
 from dpip.features.team import receipts, recovery
@@ -29,7 +29,7 @@ from dpip.features.team.client import TeamClient, TeamError
 from dpip.features.team.protocol import (
     Answer,
     AskRules,
-    Question,
+    Query,
     ReceiptWanted,
     ReturnReceipt,
     RulesAnswer,
@@ -71,14 +71,14 @@ def pending(office: Office) -> recovery.Recovery:
 
 async def resume(office: Office) -> None:
     seen = msgspec.to_builtins(pending(office))
-    await office.server.features.team.changes["resume_team"](seen=seen, user="root")
+    await office.server.features.team.commands["resume_team"](seen=seen, user="root")
 
 
-async def ask(office: Office, member: Member, question: Question) -> Answer:
+async def ask(office: Office, member: Member, query: Query) -> Answer:
     settings = Settings(home=office.folder, timeouts=patient())
     invitation = Invitation.parse(member.node.settings.team)
     async with aclosing(TeamClient(invitation, settings)) as client:
-        return await client.ask(question)
+        return await client.ask(query)
 
 
 def receipt_of(member: Member) -> SignedReceipt:
@@ -88,7 +88,7 @@ def receipt_of(member: Member) -> SignedReceipt:
 
 
 def blocks(node: Any) -> set[str]:
-    return {str(ruling.subject) for ruling in node.features.guard.policy.blocks}
+    return {str(entry.subject) for entry in node.features.guard.policy.blocks}
 
 
 async def make_changes(office: Office, member: Member) -> None:
@@ -149,30 +149,35 @@ async def test_a_member_that_was_away_during_two_restores_loses_nothing(office: 
     assert "the private name acme" in pending(office).taken_back
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has guests")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has secondaries")
 @in_office()
-async def test_a_guest_takes_the_keepers_rules_only_if_they_lack_nothing(office: Office) -> None:
-    keeper = await office.member()
-    assert await keeper.problem() is None
-    guest_of(keeper.node.stored.home.root, "guest")
-    guest = await office.member("guest")
+async def test_a_secondary_takes_the_rules_of_the_primary_only_if_they_lack_nothing(
+    office: Office,
+) -> None:
+    primary = await office.member()
+    assert await primary.problem() is None
+    secondary_of(primary.node.stored.home.root, "secondary")
+    secondary = await office.member("secondary")
 
-    async def block_for_keeper(subject: str) -> None:
+    async def block_for_primary(subject: str) -> None:
         await office.rule(Action.BLOCK, subject)
-        assert await keeper.problem() is None
-        guest.node.stored.state.catch_up()
-        await guest.node.features.team.reload()
+        assert await primary.problem() is None
+        secondary.node.stored.state.catch_up()
+        await secondary.node.features.team.reload()
 
     saved = save(office)
-    await make_changes(office, guest)
+    await make_changes(office, secondary)
     await go_back(office, saved)
     await resume(office)
-    await block_for_keeper("later")
-    assert (guest.node.index.is_private("acme"), blocks(guest.node)) == (True, {"demo==1.1"})
+    await block_for_primary("later")
+    assert (secondary.node.index.is_private("acme"), blocks(secondary.node)) == (
+        True,
+        {"demo==1.1"},
+    )
 
-    assert await guest.problem() is None
-    await block_for_keeper("last")
-    assert blocks(guest.node) == blocks(keeper.node) == {"demo==1.1", "later", "last"}
+    assert await secondary.problem() is None
+    await block_for_primary("last")
+    assert blocks(secondary.node) == blocks(primary.node) == {"demo==1.1", "later", "last"}
 
 
 @pytest.mark.full
@@ -237,8 +242,8 @@ async def test_unsigned_claims_neither_change_nor_stop_a_server(office: Office) 
     for serial in (2**62, 2**64 - 1, -1):
         claim = AskRules(serial, stored=serial, offers_receipt=True)
         assert await ask(office, alice, claim) == ReceiptWanted()
-    block = Ruling(Action.BLOCK, Subject("demo"), "", "", time.time())
-    forged = receipts.sign(Receipt(2**62, time.time(), rulings=[block]), PrivateKey.generate())
+    block = RuleEntry(Action.BLOCK, Subject("demo"), "", "", time.time())
+    forged = receipts.sign(Receipt(2**62, time.time(), rule_entries=[block]), PrivateKey.generate())
     for signature in (forged.signature, receipt_of(alice).signature, ""):
         with pytest.raises(TeamError, match="not signed"):
             await ask(office, alice, ReturnReceipt(SignedReceipt(forged.packed, signature)))
@@ -263,7 +268,7 @@ async def test_old_receipts_bring_back_nothing_that_was_lifted(office: Office) -
     assert await alice.problem() == "team-restored"
     await resume(office)
     await office.rule(Action.UNBLOCK, "demo==1.1")
-    give_back = office.server.features.private.changes["give_back_project"]
+    give_back = office.server.features.private.commands["give_back_project"]
     await give_back(project="acme", user="root", delete=True)
     for receipt in (old, last):
         await ask(office, alice, ReturnReceipt(receipt))
@@ -413,7 +418,7 @@ def test_the_owner_sees_what_was_lost_and_a_revoked_token_stays_revoked(tmp_path
     with Databases(laptop) as databases:
         rules = team_rules(databases.state)
     assert rules.cooldown == 3 * 86400
-    assert {str(ruling.subject) for ruling in rules.rulings} == {"six==1.16.0", "idna"}
+    assert {str(entry.subject) for entry in rules.rule_entries} == {"six==1.16.0", "idna"}
 
 
 @in_office()

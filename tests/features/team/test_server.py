@@ -18,7 +18,7 @@ from dpip.base.errors import UsageError
 from dpip.features.guard.rules import Action, Subject
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.client import TeamClient
-from dpip.features.team.protocol import AskRules, AwaitNews, RulesAnswer, TokenRefused, index_id
+from dpip.features.team.protocol import AskRules, AwaitEvents, RulesAnswer, TokenRefused, index_id
 from dpip.features.team.stored_rules import Teams
 from dpip.node.http.limits import Limits
 from dpip.settings import Settings
@@ -128,7 +128,7 @@ async def test_an_idle_member_hears_of_changes_without_waiting_for_an_interval(
         alice.supervisor.start("rules", alice.features.team.membership.follow)
         await until_async(lambda: members.waiting)
         await office.rule(Action.BLOCK, "demo==1.1")
-        await until_async(lambda: alice.features.guard.policy.rulings and members.waiting)
+        await until_async(lambda: alice.features.guard.policy.rule_entries and members.waiting)
         office.route("acme-*", "private")
         await until_async(lambda: alice.index.is_private("acme-tool") and members.waiting)
         assert list((await members.who_has("demo")).values()) == [[]]
@@ -145,7 +145,7 @@ async def test_a_token_that_is_revoked_while_it_waits_gets_no_rules(office: Offi
     ) as client:
         rules = await client.ask(AskRules())
         assert isinstance(rules, RulesAnswer)
-        waiting = asyncio.create_task(client.await_news(AwaitNews(rules.serial, "")))
+        waiting = asyncio.create_task(client.await_events(AwaitEvents(rules.serial, "")))
         await until_async(lambda: members.waiting)
         home = office.server.settings.home
         [token] = command(home, "private", "token", "list", "--json")
@@ -162,7 +162,7 @@ async def test_only_so_many_members_may_wait(office: Office) -> None:
     ) as client:
         rules = await client.ask(AskRules())
         assert isinstance(rules, RulesAnswer)
-        assert await client.await_news(AwaitNews(rules.serial - 1, "")) == rules
+        assert await client.await_events(AwaitEvents(rules.serial - 1, "")) == rules
         members.waiting = Limits().connections // 2
-        assert await client.await_news(AwaitNews(rules.serial, "")) is None
+        assert await client.await_events(AwaitEvents(rules.serial, "")) is None
         assert client.is_connected

@@ -1,18 +1,18 @@
 """Which machine may open the databases in a folder that several machines share.
 
 SQLite is safe between the processes of one machine only. So the file `machine.lock` in the folder
-names one machine, its *keeper*. All others are *guests*, and work in a local folder.
+names one machine, its *primary*. All others are *secondaries*, and work in a local folder.
 
 A machine is what commands and their node must have in common: one boot of one kernel, with one
 view of processes and of the network. So a container is a machine, and so is a laptop after each
 boot. Host names and machine IDs say too little: they change, and clones share them.
 
-That is harmless because a folder does not belong to its keeper. Each process that uses it holds a
+That is harmless because a folder does not belong to its primary. Each process that uses it holds a
 shared lock on the file, and whoever finds no such lock takes the folder over. Thus a killed job, a
 former container and a restored copy leave nothing to clean up. There are two exceptions:
 
 - Unless locks are known to reach other machines, a free lock proves nothing. Then the folder
-  stays with its keeper's host name, until somebody deletes the file.
+  stays with its primary's host name, until somebody deletes the file.
 - A batch job takes nothing from another host: the user goes on working there.
 
 The locks are those of POSIX, because more cluster file systems pass them on than `flock`. A process
@@ -105,13 +105,14 @@ def this_machine() -> Claim | None:
         return Claim(boot=boot, namespaces=namespaces, host=os.uname().nodename)
 
 
-def other_keeper(
-    folder: Path, *, claims: bool = True, stays_guest: Callable[[], bool] = lambda: False
+def other_primary(
+    folder: Path, *, claims: bool = True, stays_secondary: Callable[[], bool] = lambda: False
 ) -> str | None:
-    """Return the host name of a folder's keeper, or None if this process may open its databases.
+    """Return the host name of a folder's primary, or None if this process may open its databases.
 
     After None, no other machine gets the folder until this process ends. Without `claims`, a folder
-    that has never had a keeper is left as it is. `stays_guest` is asked before taking one over.
+    that has never had a primary is left as it is. `stays_secondary` is asked before taking one
+    over.
     """
     path = folder / CLAIM
     # Without a claim, all is as on a machine of its own: a full or read-only disk must not stop it.
@@ -123,12 +124,12 @@ def other_keeper(
             return None
         if not is_claimed:
             _create(path, ours)
-        # Most guests learn it here, so hundreds of them do not queue for a lock.
+        # Most secondaries learn it here, so hundreds of them do not queue for a lock.
         claim = Claim.decode(path.read_bytes())
         if not claim.is_same_machine(ours):
             ours = ours._replace(has_locks=_has_locks(folder))
             is_job = any(map(os.environ.get, _JOB_VARIABLES))
-            if not ours.may_replace(claim, is_job=is_job) or stays_guest():
+            if not ours.may_replace(claim, is_job=is_job) or stays_secondary():
                 return claim.host
         return _hold(path, ours, claim)
     return None
@@ -211,7 +212,7 @@ def locks_reach(folder: Path, mounts: str) -> bool:
 
 
 def local_folder(shared: Path) -> Path:
-    """Return where this machine works as a guest of a folder. It may not exist."""
+    """Return where this machine works as a secondary of a folder. It may not exist."""
     # The temporary directory may be shared as well.
     ours = this_machine() or Claim(boot="", namespaces="", host="")
     key = os.fsencode(f"{shared.resolve()} {ours.boot} {ours.namespaces}")

@@ -431,7 +431,7 @@ class PageCache:
             )
         with _unless_disk_fails(lookup.name):
             await asyncio.wrap_future(self.catalog.confirm_page(stored.record, self._now()))
-        # A download may have added to the page meanwhile, or news may have replaced it.
+        # A download may have added to the page meanwhile, or an event may have replaced it.
         content = self.catalog.content(lookup.name) or stored.content
         if content.version != stored.content.version:
             confirmed = stored.content.response
@@ -536,7 +536,7 @@ class PageCache:
             await asyncio.wait([running.task])
         await self._ask(self._look_up(PageRequest(name), self.client))
 
-    async def store_news(self, name: str, fetched: Fetched, at: float) -> None:
+    async def store_from_peer(self, name: str, fetched: Fetched, at: float) -> None:
         """Store a page that a trusted peer has sent, and got from its source at the time `at`.
 
         Raises UpstreamUnavailable if the page is older than the stored one, or filtered out.
@@ -547,7 +547,7 @@ class PageCache:
                 fetched = await source.filter_page(name, fetched)
             except ProjectNotFound as error:
                 raise UpstreamUnavailable(error.message) from None
-        assert fetched.project is not None, "news contain a page"
+        assert fetched.project is not None, "an event contains a page"
         stored = self.last_answer(name, self.client)
         if stored is not None and _has_older_serial(stored.record, fetched.project):
             raise UpstreamUnavailable(f"the page of {name!r} is older than the stored one")
@@ -557,7 +557,7 @@ class PageCache:
     async def mark_absent(self, name: str, at: float, sender: str) -> None:
         """Record that a trusted peer reports a project as deleted.
 
-        `at` is the time of the latest page that is known to be deleted: a later one is news again.
+        `at` is the time of the latest page that is known to be deleted: a later one is accepted.
         """
         absent = PageRecord(name, at, absent=True, source=self._source, sender=sender)
         await asyncio.wrap_future(self.catalog.put_absence(absent))

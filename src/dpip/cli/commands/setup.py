@@ -300,8 +300,8 @@ def _has_port(config: Settings) -> bool:
 
 def _start(config: Settings, *, as_service: bool) -> str | None:
     """Run the node on its port, if possible at each login; returns the file of the service."""
-    # A service has temporary files of its own, where a guest's commands would not find its node.
-    if as_service and not Home(config.home).is_guest:
+    # A service has its own temporary files, where a secondary's commands would not find its node.
+    if as_service and not Home(config.home).is_secondary:
         with contextlib.suppress(service.NoServiceManager):
             path = service.install(config.home, os.environ)
             if control.wait_for(config.home) is None:

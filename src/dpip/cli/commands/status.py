@@ -42,21 +42,22 @@ def run(args: argparse.Namespace) -> int:
     node = control.ensure_running(loaded) if is_needed else control.running(home)
     health = control.health_of(home, node)
     facts = {"url": node.url, "pid": node.pid, "home": str(Home(home).shared.root), **health}
-    if Home(home).is_guest:
-        facts["guest"] = {"keeper": Home(home).keeper(), "folder": str(home)}
+    if Home(home).is_secondary:
+        # The keys of `--json` keep the earlier words for a secondary and the primary.
+        facts["guest"] = {"keeper": Home(home).primary(), "folder": str(home)}
     facts |= control.readiness(home, node.url)
     if warning := control.outdated_warning(node):
         message, _, hint = warning.rpartition(": ")
         problem = {"part": "node", "message": message, "hint": hint}
         facts |= {"status": "outdated", "problems": [problem, *facts.get("problems", ())]}
-    # An outdated node may not know this question.
+    # An outdated node may not know this query.
     with contextlib.suppress(DpipError):
         losses = find_losses(home, control.admin(home))
         facts["lost_uploads"] = [asdict(loss) for loss in losses.uploads]
         if problems := as_problems(losses):
             facts |= {"status": "damaged", "problems": [*problems, *facts.get("problems", ())]}
     with contextlib.suppress(DpipError):
-        for ask in command_table.status_questions():
+        for ask in command_table.status_queries():
             facts |= ask(control.admin(home))
         facts["store"] = control.admin(home).get("store")
         facts["withheld"] = control.admin(home).get("last_withheld")
@@ -101,9 +102,9 @@ def _described(
     for describe_transfers in command_table.status_of_transfers():
         lines += describe_transfers(facts, loaded)
     lines += [f"{key}: {facts[key]}" for key in ("url", "upstream", "home") if facts.get(key)]
-    if guest := facts.get("guest"):
+    if secondary := facts.get("guest"):
         lines.append(
-            "shared: {keeper} keeps the home; downloads here go to {folder}".format(**guest)
+            "shared: {keeper} is the primary; downloads here go to {folder}".format(**secondary)
         )
     name = f"{facts['name']}, " if facts.get("name", "dpip") != "dpip" else ""
     lines.append(f"node: {name}version {facts.get('version', 'unknown')}, process {facts['pid']}")

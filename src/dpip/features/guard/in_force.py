@@ -24,7 +24,7 @@ def is_guarded(settings: Settings) -> bool:
     from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
 
     with closing(State(settings.home)) as state:
-        if not (state.has_rulings() or state.has_team()):
+        if not (state.has_rule_entries() or state.has_team()):
             return False
         from dpip.features.guard.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
 

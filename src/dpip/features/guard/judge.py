@@ -40,7 +40,7 @@ _T = TypeVar("_T")
 
 
 class RulesJudge:
-    """The Judge of a node, for one question. Create it in the event loop; use it in a thread."""
+    """The Judge of a node, for one query. Create it in the event loop; use it in a thread."""
 
     def __init__(self, guards: Guards, core: NodeCore) -> None:
         self._guards = guards

@@ -30,16 +30,16 @@ from dpip.features.guard.rules import (
     NoticeKind,
     PackageBlocked,
     ProjectRules,
-    Ruling,
+    RuleEntry,
     issuer_name,
     listed_files,
     moment,
     short_line,
     version_of,
 )
-from dpip.features.guard.store import RulingLog, team_rules, team_serial
+from dpip.features.guard.store import RuleLog, team_rules, team_serial
 from dpip.features.guard.team_rules import TeamRules
-from dpip.features.peers.news.trust import key_hash
+from dpip.features.peers.events.trust import key_hash
 from dpip.home import Home
 from dpip.simple.names import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of, uploads_of
@@ -80,15 +80,15 @@ class GuardPolicy:
         self.feed_count = len(settings.osv_feeds)
         self._issuers = {"", *map(key_hash, settings.trusted_nodes)}
         self._reloading = threading.Lock()
-        self.log = RulingLog(state)
+        self.log = RuleLog(state)
         self.advisories = Advisories(settings.home, settings.osv_feeds)
         self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
         self._stored, self.team_serial = state, 0
         self.team = TeamRules()
-        self.rulings: list[Ruling] = []
-        self.blocks: list[Ruling] = []
-        self.by_name: dict[str, list[Ruling]] = {}
-        self.by_hash: dict[str, Ruling] = {}
+        self.rule_entries: list[RuleEntry] = []
+        self.blocks: list[RuleEntry] = []
+        self.by_name: dict[str, list[RuleEntry]] = {}
+        self.by_hash: dict[str, RuleEntry] = {}
         self.locked: frozenset[str] = frozenset()
         """The hashes in the lock files of the commands that are running."""
         self._version = 0
@@ -111,7 +111,7 @@ class GuardPolicy:
 
     @property
     def has_blocks(self) -> bool:
-        """Whether rulings, quarantines, feeds or a team may block a release."""
+        """Whether rule entries, quarantines, feeds or a team may block a release."""
         has_sources = self._settings.osv_feeds or self._settings.team or self.team_serial
         return bool(has_sources or self.blocks or self.quarantines.in_force)
 
@@ -142,13 +142,13 @@ class GuardPolicy:
         """Return whether an issuer is the owner or a trusted node."""
         return key_hash(issuer) in self._issuers
 
-    def add(self, ruling: Ruling) -> None:
-        """Store a ruling of another node, and apply it."""
-        self._stored.even_if_full(lambda: self.log.add(ruling))
+    def add(self, entry: RuleEntry) -> None:
+        """Store a rule entry of another node, and apply it."""
+        self._stored.even_if_full(lambda: self.log.add(entry))
         self.reload()
 
     def reload(self) -> None:
-        """Apply new rulings, feeds and `locked` hashes. Thread-safe."""
+        """Apply new rule entries, feeds and `locked` hashes. Thread-safe."""
         with self._reloading:
             self.advisories.reload()
             self.quarantines.reload()
@@ -161,9 +161,9 @@ class GuardPolicy:
                 self.team, self.team_serial = team_rules(self._stored), serial
                 self.add_quarantines_of_team(self.team.quarantines)
             own = [r for r in self.log.latest() if self.trusts(r.issuer)]
-            self._use([*own, *map(_from_team, self.team.rulings)])
-            for ruling in self.log.entries(self._position):
-                log.warning("%s", describe(ruling))
+            self._use([*own, *map(_from_team, self.team.rule_entries)])
+            for entry in self.log.entries(self._position):
+                log.warning("%s", describe(entry))
             self._position, self._state = position, state
             self._version += 1
 
@@ -196,26 +196,26 @@ class GuardPolicy:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.feeds_tried.wait(), self._settings.timeouts.first_feeds)
 
-    def _use(self, rulings: list[Ruling]) -> None:
-        by_name: dict[str, list[Ruling]] = {}
-        for ruling in rulings:
-            if ruling.subject.name and ruling.action is not Action.UNBLOCK:
-                by_name.setdefault(ruling.subject.name, []).append(ruling)
-        self.rulings, self.by_name = rulings, by_name
-        self.blocks = [ruling for ruling in rulings if ruling.action is Action.BLOCK]
+    def _use(self, rule_entries: list[RuleEntry]) -> None:
+        by_name: dict[str, list[RuleEntry]] = {}
+        for entry in rule_entries:
+            if entry.subject.name and entry.action is not Action.UNBLOCK:
+                by_name.setdefault(entry.subject.name, []).append(entry)
+        self.rule_entries, self.by_name = rule_entries, by_name
+        self.blocks = [entry for entry in rule_entries if entry.action is Action.BLOCK]
         self.by_hash = {each.subject.sha256: each for each in self.blocks if each.subject.sha256}
 
 
-def _from_team(ruling: Ruling) -> Ruling:
-    return msgspec.structs.replace(ruling, issuer=TEAM_ISSUER, why=short_line(ruling.why))
+def _from_team(entry: RuleEntry) -> RuleEntry:
+    return msgspec.structs.replace(entry, issuer=TEAM_ISSUER, why=short_line(entry.why))
 
 
-def describe(ruling: Ruling) -> str:
-    """Return a ruling as a line of a log."""
-    until = f" until {moment(ruling.until)}" if ruling.until else ""
-    who = issuer_name(ruling) if ruling.issuer else ruling.by
-    why = f": {ruling.why}" if ruling.why else ""
-    return f"{ruling.action} {ruling.subject}{until} by {who}{why}"
+def describe(entry: RuleEntry) -> str:
+    """Return a rule entry as a line of a log."""
+    until = f" until {moment(entry.until)}" if entry.until else ""
+    who = issuer_name(entry) if entry.issuer else entry.by
+    why = f": {entry.why}" if entry.why else ""
+    return f"{entry.action} {entry.subject}{until} by {who}{why}"
 
 
 @dataclass(slots=True)
@@ -258,11 +258,11 @@ class Guard:
         """Return whether a project comes from upstream."""
         return self.source_of(name) == DEFAULT_SOURCE
 
-    def applies(self, ruling: Ruling, *, is_public: bool) -> bool:
-        """Return whether a ruling about a name is meant for the project that has it here."""
+    def applies(self, entry: RuleEntry, *, is_public: bool) -> bool:
+        """Return whether a rule entry about a name is meant for the project that has it here."""
         # Attackers upload private names to the public index. What is said about those uploads
         # must not block the private packages.
-        return ruling.issuer in {"", TEAM_ISSUER} or is_public
+        return entry.issuer in {"", TEAM_ISSUER} or is_public
 
     def rules(self, name: str) -> ProjectRules:
         """Return the rules of the policy for a project."""
@@ -273,9 +273,11 @@ class Guard:
         is_public, cooldown = self.is_public(name), 0.0
         if policy.longest_cooldown and source not in _NO_INDEX:
             cooldown = policy.cooldown_of(name, self._upstream() if is_public else source)
-        rulings = [r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)]
+        rule_entries = [
+            r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)
+        ]
         records = policy.malicious(name) if is_public else []
-        return ProjectRules(name, rulings, policy.by_hash, records, quarantine, cooldown)
+        return ProjectRules(name, rule_entries, policy.by_hash, records, quarantine, cooldown)
 
     def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the decisions about files of a page."""

@@ -177,7 +177,7 @@ def describe_quarantine(quarantine: Quarantine) -> str:
 
 
 def quarantine_as_json(quarantine: Quarantine) -> dict[str, object]:
-    """Return a quarantine for the owner, with the fields of a `Ruling` and the covered files."""
+    """Return a quarantine for the owner, with the fields of a `RuleEntry` and the covered files."""
     return {
         "action": "quarantine",
         "subject": {"name": quarantine.project, "version": "", "sha256": ""},

@@ -51,7 +51,7 @@ class GuardRules(ReleaseRules):
         await self._policy.wait_for_feeds()
 
     async def reload(self) -> None:
-        """Apply changed rulings and feeds."""
+        """Apply changed rule entries and feeds."""
         await asyncio.to_thread(self._policy.reload)
 
     def concern(self, index_url: str, name: str) -> bool:

@@ -10,9 +10,9 @@ The first of these that applies decides:
 A cooldown gives others time to discover that a new release is malicious. Whoever asks for a file by
 its hash has chosen it already, as in a lock file, and gets it with a warning.
 
-A `Ruling` is what a person has decided about a `Subject`, as with `dpip block lamp==2.0`.
-`ProjectRules` gathers the rulings and all other facts about one project, and returns a `Notice` for
-each file that they affect.
+A `RuleEntry` is what a person has decided about a `Subject`, as with `dpip block lamp==2.0`.
+`ProjectRules` gathers the rule entries and all other facts about one project, and returns a
+`Notice` for each file that they affect.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 DAY = 86400.0
 MAX_REASON = 300
 TEAM_ISSUER = "team"
-"""The issuer of the rulings among the rules of a team."""
+"""The issuer of the rule entries among the rules of a team."""
 _SHA256 = re.compile(r"(?:sha256[:=])?([0-9a-f]{64})")
 _VERSION = re.compile(r"[0-9a-z][0-9a-z.!+_-]{0,99}")
 _RANGE = re.compile(r"([\w.-]+) *([<>~!=]=?[0-9a-z.!+*<>~=, ]{1,200})")
@@ -153,14 +153,14 @@ class Subject(msgspec.Struct, frozen=True):
 
 
 class Action(enum.StrEnum):
-    """The command that made a ruling."""
+    """The command that made a rule entry."""
 
     BLOCK = "block"
     UNBLOCK = "unblock"
     ALLOW = "allow"
 
 
-class Ruling(msgspec.Struct, frozen=True):
+class RuleEntry(msgspec.Struct, frozen=True):
     """A decision of a person. `issuer` is the RID of their node, empty for this home.
 
     Times are seconds since the epoch.
@@ -233,8 +233,8 @@ class ProjectRules:
     """
 
     name: str
-    rulings: Sequence[Ruling] = ()
-    hashes: Mapping[str, Ruling] = field(default_factory=dict)
+    rule_entries: Sequence[RuleEntry] = ()
+    hashes: Mapping[str, RuleEntry] = field(default_factory=dict)
     malicious: Sequence[Advisory] = ()
     quarantine: Quarantine | None = None
     cooldown: float = 0.0
@@ -247,7 +247,7 @@ class ProjectRules:
     @property
     def names_project(self) -> bool:
         """Whether a rule is about this very project."""
-        return bool(self.rulings or self.malicious) or self.quarantine is not None
+        return bool(self.rule_entries or self.malicious) or self.quarantine is not None
 
     def decide(self, files: Iterable[ListedFile], now: float) -> list[Notice]:
         """Return a notice for each file that is blocked, allowed or in cooldown."""
@@ -283,10 +283,10 @@ class ProjectRules:
         return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
 
     def _reason(self, version: str, filename: str, sha256: str) -> str | None:
-        """Return the first reason for a block: a ruling, a record of malware, or a quarantine."""
-        for ruling in (self.hashes.get(sha256), *self.rulings):
-            if ruling and ruling.action is Action.BLOCK and ruling.subject.covers(version):
-                return f"by {issuer_name(ruling)}: {ruling.why}"
+        """Return the first reason for a block: a rule entry, a malware record, or a quarantine."""
+        for entry in (self.hashes.get(sha256), *self.rule_entries):
+            if entry and entry.action is Action.BLOCK and entry.subject.covers(version):
+                return f"by {issuer_name(entry)}: {entry.why}"
         for advisory in self.malicious:
             if advisory.affects(self.name, version):
                 return f"by {advisory.id}: {advisory.summary or 'malicious package'}"
@@ -304,10 +304,10 @@ class ProjectRules:
             return None
         version = version_of(self.name, file.filename)
         subject, about = Subject(self.name, version), (self.name, version, file.filename)
-        for ruling in self.rulings:
-            until = ruling.until or 0.0
-            if ruling.action is Action.ALLOW and until > now and ruling.subject.covers(version):
-                message = f"{subject} is allowed until {moment(until)}: {ruling.why}"
+        for entry in self.rule_entries:
+            until = entry.until or 0.0
+            if entry.action is Action.ALLOW and until > now and entry.subject.covers(version):
+                message = f"{subject} is allowed until {moment(until)}: {entry.why}"
                 return Notice(NoticeKind.ALLOWED, *about, message, until=until)
         message = f"{subject} is in cooldown until {moment(end)}"
         hint = f"to use it now: `dpip rules allow {subject} --for 3d --why TEXT`"
@@ -327,13 +327,13 @@ def version_of(project: str, filename: str) -> str:
     return match[1] if match else version_in(filename) or ""
 
 
-def issuer_name(ruling: Ruling) -> str:
-    """Return who made a ruling, for all clients to see."""
-    if ruling.issuer == TEAM_ISSUER:
+def issuer_name(entry: RuleEntry) -> str:
+    """Return who made a rule entry, for all clients to see."""
+    if entry.issuer == TEAM_ISSUER:
         return "the team's node"
     # An RID is "orn:koi-net.node:NAME+HASH", with the hash of the node's key.
-    name, _, key = ruling.issuer.removeprefix("orn:koi-net.node:").rpartition("+")
-    return f"the trusted node {name} ({key[:8]})" if ruling.issuer else "the owner of this node"
+    name, _, key = entry.issuer.removeprefix("orn:koi-net.node:").rpartition("+")
+    return f"the trusted node {name} ({key[:8]})" if entry.issuer else "the owner of this node"
 
 
 def moment(seconds: float) -> str:

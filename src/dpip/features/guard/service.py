@@ -18,9 +18,9 @@ from dpip.base.system.processes import start_time
 from dpip.features.guard.advisories import NoOsvData
 from dpip.features.guard.alarms import ALARMS
 from dpip.features.guard.copies import Copy
+from dpip.features.guard.events import SignedRuleEvents
 from dpip.features.guard.feeds import local_place
 from dpip.features.guard.judge import RulesJudge
-from dpip.features.guard.news import VerdictNews
 from dpip.features.guard.policy import ClientActivity
 from dpip.features.guard.rules import WITHHELD, Subject, version_of
 from dpip.features.guard.store import add_ruling
@@ -65,17 +65,17 @@ class GuardService(Service, Explainer):
         self.guards = rules.guards
         self.guard = rules.guards.main
         self.policy = self.guard.policy
-        self.news = VerdictNews(self.policy, self.is_private)
+        self.events = SignedRuleEvents(self.policy, self.is_private)
         self.watch = Watch(self.guards, core.settings)
         core.changes.after_reloading(self._spread_rules)
         self._sweeper = UvSweeper(self.guards, core)
-        self.questions: Operations = {
+        self.queries: Operations = {
             "guard_status": self.status,
             "explain": self._explain,
             "is_private": self._ask_is_private,
             "warnings": self._warnings,
         }
-        self.changes: Operations = {
+        self.commands: Operations = {
             # These three are too long for a GET.
             "suspects": self._suspects,
             "forbidden_copies": self._forbidden_copies,
@@ -115,7 +115,7 @@ class GuardService(Service, Explainer):
         supervisor = self._core.supervisor
         supervisor.start("guard: rules", self._maintain, every=INTERVAL)
         supervisor.start("guard: alarms", self._watch, every=INTERVAL)
-        # For verdicts of peers, new caches, and rules that were made without a node.
+        # For signed rules of peers, new caches, and rules that were made without a node.
         supervisor.start("guard: caches of uv", self._sweeper.sweep_if_due, every=INTERVAL)
         if self._core.settings.osv_feeds:
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_backoff=60.0)
@@ -170,8 +170,8 @@ class GuardService(Service, Explainer):
 
     async def _publish(self) -> None:
         async with self._publishing:
-            if self.policy.rulings and (node := self._koi.node) is not None:
-                await asyncio.to_thread(self.news.publish, node)
+            if self.policy.rule_entries and (node := self._koi.node) is not None:
+                await asyncio.to_thread(self.events.publish, node)
 
     async def review(self) -> None:
         """Bring the history and the alarms up to date."""

@@ -1,8 +1,8 @@
-"""What the guard stores: rulings in `state.db`, and its history in a database of its own.
+"""What the guard stores: rule entries in `state.db`, and its history in a database of its own.
 
-The rulings are a log that only grows: the latest entry about a subject counts. The history has what
-the node observed. It changes all the time and may be lost, but it cannot be fetched again either,
-so it is not discarded with `cache.db`.
+The rule entries are a log that only grows (the table has their earlier name, `rulings`): the latest
+entry about a subject counts. The history has what the node observed. It changes all the time and
+may be lost, but it cannot be fetched again either, so it is not discarded with `cache.db`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.base.system.databases import DatabaseFormat
-from dpip.features.guard.rules import Action, Notice, Ruling
+from dpip.features.guard.rules import Action, Notice, RuleEntry
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.home import Home, prepare
 from dpip.store.sqlite import handle_sqlite_error, open_database
@@ -45,40 +45,40 @@ MAX_DOWNLOADS = 1_000_000
 MAX_ALARMS = 1000
 
 
-class RulingLog:
-    """All rulings of the owner and of trusted nodes. Methods raise the errors of `State`."""
+class RuleLog:
+    """All rule entries of the owner and of trusted nodes. Methods raise the errors of `State`."""
 
     def __init__(self, state: State) -> None:
         self._state = state
 
-    def add(self, ruling: Ruling) -> None:
-        """Store a ruling durably. The owner's newest one wins, even if the clock was set back."""
-        kind = "allow" if ruling.action is Action.ALLOW else "block"
+    def add(self, entry: RuleEntry) -> None:
+        """Store an entry durably. The owner's newest one wins, even if the clock was set back."""
+        kind = "allow" if entry.action is Action.ALLOW else "block"
         # "False" is a part of the topics that homes have stored.
-        topic = f"{ruling.issuer.rpartition('+')[2]} {kind} False {ruling.subject.key}"
+        topic = f"{entry.issuer.rpartition('+')[2]} {kind} False {entry.subject.key}"
         with self._state.transaction() as connection:
             query = "SELECT ifnull(max(at), 0) FROM rulings WHERE topic=?"
             (last,) = connection.execute(query, (topic,)).fetchone()
-            if not ruling.issuer and ruling.at <= last:
-                ruling = msgspec.structs.replace(ruling, at=last + 0.001)
-            row = (topic, ruling.at, msgspec.json.encode(ruling))
+            if not entry.issuer and entry.at <= last:
+                entry = msgspec.structs.replace(entry, at=last + 0.001)
+            row = (topic, entry.at, msgspec.json.encode(entry))
             connection.execute("INSERT OR IGNORE INTO rulings VALUES (?,?,?)", row)
 
     def position(self) -> int:
         """Return a number that grows with each entry."""
         return sum(row[0] or 0 for row in self._state.read("SELECT max(rowid) FROM rulings"))
 
-    def entries(self, after: int = 0) -> list[Ruling]:
+    def entries(self, after: int = 0) -> list[RuleEntry]:
         """Return the entries after a position, oldest first."""
-        return self._rulings("SELECT body FROM rulings WHERE rowid>? ORDER BY rowid", after)
+        return self._rule_entries("SELECT body FROM rulings WHERE rowid>? ORDER BY rowid", after)
 
-    def latest(self) -> list[Ruling]:
-        """Return the latest ruling of each issuer about each subject."""
-        return self._rulings("SELECT body, max(at) FROM rulings GROUP BY topic")
+    def latest(self) -> list[RuleEntry]:
+        """Return the latest rule entry of each issuer about each subject."""
+        return self._rule_entries("SELECT body, max(at) FROM rulings GROUP BY topic")
 
-    def _rulings(self, query: str, *values: Any) -> list[Ruling]:
+    def _rule_entries(self, query: str, *values: Any) -> list[RuleEntry]:
         rows = self._state.read(query, *values)
-        return [msgspec.json.decode(row[0], type=Ruling) for row in rows]
+        return [msgspec.json.decode(row[0], type=RuleEntry) for row in rows]
 
 
 class GuardHistory:
@@ -171,7 +171,8 @@ def _topic(alarm: Notice) -> str:
 
 def add_ruling(databases: Databases, ruling: dict[str, Any]) -> None:
     """Store a block, its end, or an exception from the cooldown. See `client/changes.py`."""
-    RulingLog(databases.state).add(msgspec.convert(ruling, Ruling))
+    # The names of this function and its argument are part of the admin API, also of older nodes.
+    RuleLog(databases.state).add(msgspec.convert(ruling, RuleEntry))
 
 
 def team_serial(state: State) -> int:

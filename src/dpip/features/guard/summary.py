@@ -9,7 +9,7 @@ import msgspec
 
 from dpip.base.units import counted, format_days
 from dpip.features.guard.policy import describe
-from dpip.features.guard.rules import Ruling, moment, short_line
+from dpip.features.guard.rules import RuleEntry, moment, short_line
 from dpip.simple.routing import DEFAULT_SOURCE, EXTENDED, PRIVATE, TEAM, shown_routes
 
 if TYPE_CHECKING:
@@ -47,8 +47,8 @@ class RuleSummary(msgspec.Struct, frozen=True):
     malware.
     """
 
-    blocks: list[Ruling]
-    exceptions: list[Ruling]
+    blocks: list[RuleEntry]
+    exceptions: list[RuleEntry]
     cooldowns: list[CooldownRule]
     routes: dict[str, str]
     malware_feeds: int
@@ -65,7 +65,7 @@ class RuleSummary(msgspec.Struct, frozen=True):
         ]
         return cls(
             blocks=policy.blocks,
-            exceptions=[each for each in policy.rulings if (each.until or 0) > time.time()],
+            exceptions=[each for each in policy.rule_entries if (each.until or 0) > time.time()],
             cooldowns=[each for each in cooldowns if each.seconds],
             routes=shown_routes(routes),
             malware_feeds=policy.feed_count,
@@ -92,9 +92,9 @@ class RuleSummary(msgspec.Struct, frozen=True):
         return "; ".join(parts)
 
     def lines(self) -> list[str]:
-        """Return a line for each ruling, then the rules of other kinds, as far as there are any."""
-        rulings = (*self.blocks, *self.exceptions)
-        lines = [f"{moment(each.at)}  {describe(each)}" for each in rulings]
+        """Return a line for each rule entry, then the rules of other kinds, if there are any."""
+        rule_entries = (*self.blocks, *self.exceptions)
+        lines = [f"{moment(each.at)}  {describe(each)}" for each in rule_entries]
         lines = lines or ["No blocks or exceptions."]
         lines += [f"cooldown: {each.text}" for each in self.cooldowns]
         lines += [f"malware: {self.malware}"] if self.malware else []

@@ -3,7 +3,7 @@
 import msgspec
 
 from dpip.features.guard.osv import Advisory
-from dpip.features.guard.rules import Ruling
+from dpip.features.guard.rules import RuleEntry
 from dpip.store.quarantine import Quarantine
 
 
@@ -24,7 +24,8 @@ class TeamRules(msgspec.Struct, frozen=True):
 
     name: str = ""
     routes: dict[str, str] = {}
-    rulings: list[Ruling] = []
+    # The rules are sent and stored with the field's earlier name.
+    rule_entries: list[RuleEntry] = msgspec.field(default_factory=list, name="rulings")
     cooldown: float = 0.0
     cooldown_exceptions: tuple[str, ...] = ()
     malicious: dict[str, list[Advisory]] = {}

@@ -244,7 +244,7 @@ class Watch:
     def _malicious_copies(self, guard: Guard, name: str) -> Iterator[tuple[Holding, Notice]]:
         """Yield the copies outside the store that a feed or the guard's index calls malware."""
         # Whoever blocks a release by hand knows of it.
-        rules = replace(guard.rules(name), rulings=(), hashes={})
+        rules = replace(guard.rules(name), rule_entries=(), hashes={})
         if not rules.names_project:
             return
         files = rules.quarantine.files if rules.quarantine else ()

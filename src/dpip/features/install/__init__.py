@@ -2,12 +2,12 @@
 
 As long as pip runs at all, a cache gains little: pip asks for one thing after the other, and
 compiles on one core. So where dpip is certain of pip's result, it makes that result itself. Where
-it is not, it raises `LeftToPip`, which it can do until the last step (decision 42).
+it is not, it raises `FallbackToPip`, which it can do until the last step (decision 42).
 
     commands.py      the choice between the two ways
     decision.py      what dpip handles; `options.py` lists the options
     environment.py   what the user's Python and its pip are like, as `probe.py` reports it
-    fast_way.py      dpip's way, step by step
+    fast_path.py     the fast path, step by step
     with_pip.py      pip's way, with bytecode from all cores
     workers.py       the processes that unpack and compile for both; they run `worker.py`
 

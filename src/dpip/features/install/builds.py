@@ -21,7 +21,7 @@ from dpip.client.environment import Children
 from dpip.client.target_environment import pip_process
 from dpip.features.install.distributions import PackageMetadata, installed_in
 from dpip.features.install.fetching import progress
-from dpip.features.install.options import FOR_BUILDS, GivenOption, LeftToPip
+from dpip.features.install.options import FOR_BUILDS, FallbackToPip, GivenOption
 from dpip.features.install.signals import Stopped
 from dpip.resolver.installing import CoreMetadata, dependencies_in
 
@@ -40,12 +40,12 @@ def archive_requirement(name: str, file: CandidateFile) -> GivenOption:
     fragment = f"#{algorithm}={digest}" if digest else ""
     # This becomes a line of a requirements file, where the URL must not add options or variables.
     if not file.url.isprintable() or not set(file.url + fragment).isdisjoint(" \\${"):
-        raise LeftToPip(f"{file.filename} has an unusual URL")
+        raise FallbackToPip(f"{file.filename} has an unusual URL")
     return GivenOption("", f"{name} @ {file.url.partition('#')[0]}{fragment}", "file")
 
 
 class PipBuilds:
-    """Runs pip in the staging `folder`. Its methods raise LeftToPip, Stopped and OSError."""
+    """Runs pip in the staging `folder`. Its methods raise FallbackToPip, Stopped and OSError."""
 
     def __init__(self, examined: ExaminedCommand, folder: Path) -> None:
         self._command, self._options, self._python, _ = examined
@@ -63,7 +63,7 @@ class PipBuilds:
         self._run(wanted, "--no-compile", "--prefix", str(tree))
         built = installed_in([str(tree / self._python.layout[0])])
         if len(built) != len(wanted):
-            raise LeftToPip("a build has not given one ordinary package")
+            raise FallbackToPip("a build has not given one ordinary package")
         return built
 
     def describe(self, wanted: Sequence[GivenOption]) -> dict[str, PackageMetadata]:
@@ -108,5 +108,5 @@ class PipBuilds:
         if children.signals:
             raise Stopped(children.signals[0])
         if pip.returncode:
-            raise LeftToPip("a build has failed")
+            raise FallbackToPip("a build has failed")
         self.warnings += output.decode(sys.getfilesystemencoding(), "replace")

@@ -1,4 +1,4 @@
-"""`dpip install` and `dpip download`: the choice between dpip's way and pip's.
+"""`dpip install` and `dpip download`: the choice between the fast path and pip.
 
 It runs where pip would: behind the command's proxy, and inside the steps of the other features
 (`client/tool_run.py`). So the node, its rules and its warnings are the same for both ways.
@@ -20,7 +20,7 @@ from dpip.features.install.environment import (
     PythonProbe,
     read_settings,
 )
-from dpip.features.install.options import LeftToPip, parse_arguments, with_settings
+from dpip.features.install.options import FallbackToPip, parse_arguments, with_settings
 from dpip.features.install.signals import Stopped, stopping_on_signals
 from dpip.features.install.with_pip import run_pip
 
@@ -47,26 +47,26 @@ def run(argv: Sequence[str], environ: Mapping[str, str], *, use_pip: bool = Fals
 
 
 def _choose(command: PipCommand, *, use_pip: bool) -> int:
-    """Try dpip's way, else take pip's. What is found out on the first also serves the second."""
+    """Try the fast path, else fall back to pip, which reuses what has been found out so far."""
     examined = None  # as long as dpip does not know all that pip is told
     try:
         arguments = parse_arguments(command.arguments)
         try:
             _check_arguments(command, arguments, use_pip=use_pip)
-        except LeftToPip:
+        except FallbackToPip:
             if arguments.command == "install":
                 # To compile, dpip must know where pip installs, and whether bytecode is wanted.
                 examined = _examine(command, arguments, PythonProbe(command, arguments))
             raise
         probe = PythonProbe(command, arguments)
         # Only now: it takes as long as the probe, and pip's way needs none of it.
-        from dpip.features.install import fast_way  # noqa: PLC0415 - slow
+        from dpip.features.install import fast_path  # noqa: PLC0415 - slow
 
         examined = _examine(command, arguments, probe)
         decision.check_options(examined.options)
         decision.check_environment(examined.options, examined.python, examined.pip)
-        fast_way.run(examined)
-    except LeftToPip as reason:
+        fast_path.run(examined)
+    except FallbackToPip as reason:
         _explain(f"pip does the job: {reason}", command, examined)
         return run_pip(command, examined)
     _explain("dpip has done the job, because pip's result was certain", command, examined)
@@ -75,16 +75,16 @@ def _choose(command: PipCommand, *, use_pip: bool) -> int:
 
 def _check_arguments(command: PipCommand, arguments: PipOptions, *, use_pip: bool) -> None:
     if use_pip:
-        raise LeftToPip(f"--use-pip or {USE_PIP} says so")
+        raise FallbackToPip(f"--use-pip or {USE_PIP} says so")
     if OUTSIDE not in command.environ:
-        raise LeftToPip("there is no node")
+        raise FallbackToPip("there is no node")
     decision.check_options(arguments)
 
 
 def _examine(command: PipCommand, arguments: PipOptions, probe: PythonProbe) -> ExaminedCommand:
     python = probe.answer()
     if python.pip is None:
-        raise LeftToPip("dpip cannot examine this pip")
+        raise FallbackToPip("dpip cannot examine this pip")
     settings = read_settings(arguments.command, python.pip, command.environ)
     return ExaminedCommand(
         command=command, options=with_settings(arguments, settings), python=python, pip=python.pip

@@ -1,7 +1,7 @@
 """Whether dpip handles a command at all, from its options and its environment.
 
-Each function returns if dpip does, and else raises LeftToPip with the reason. Two more questions
-can only be answered later: whether pip's choice of files is certain
+Each function returns if dpip does, and else raises FallbackToPip with the reason. Two more
+questions can only be answered later: whether pip's choice of files is certain
 (`resolver/search/like_pip.py`), and whether the wheels are ordinary ones (`wheels.py`).
 """
 
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.urls import origin
-from dpip.features.install.options import FOR_INDEXES, FOR_TAGS, HANDLED, LeftToPip
+from dpip.features.install.options import FOR_INDEXES, FOR_TAGS, HANDLED, FallbackToPip
 
 if TYPE_CHECKING:
     from dpip.features.install.environment import PipFacts, PythonFacts
@@ -41,21 +41,23 @@ def check_options(options: PipOptions) -> None:
             "editable",
         }
         if not is_handled or is_misplaced:
-            raise LeftToPip(f"dpip does not handle {shown}")
+            raise FallbackToPip(f"dpip does not handle {shown}")
         if not each.has_known_value:
-            raise LeftToPip(f"dpip does not handle this value of {shown}")
+            raise FallbackToPip(f"dpip does not handle this value of {shown}")
 
 
 def check_environment(options: PipOptions, python: PythonFacts, pip: PipFacts) -> None:
     """Check that dpip knows the pip, and for an install the environment."""
     if not OLDEST_PIP <= pip.release <= NEWEST_PIP:
-        raise LeftToPip(f"dpip does not know pip {pip.version}")
+        raise FallbackToPip(f"dpip does not know pip {pip.version}")
     if options.command == "download" and not options.get("require-virtualenv"):
         return
     if python.layout is None:
-        raise LeftToPip("the target is not a plain, writable virtual environment")
+        raise FallbackToPip("the target is not a plain, writable virtual environment")
     if python.version < OLDEST_PYTHON or python.compiler is None:
-        raise LeftToPip("the Python is not CPython 3.10 or later, or keeps its bytecode elsewhere")
+        raise FallbackToPip(
+            "the Python is not CPython 3.10 or later, or keeps its bytecode elsewhere"
+        )
 
 
 def check_sources(options: PipOptions, pip: PipFacts) -> None:
@@ -66,9 +68,9 @@ def check_sources(options: PipOptions, pip: PipFacts) -> None:
         scheme, host, _ = origin(url)
         is_exempt = scheme == "http" and (host in _LOOPBACK or trusting.is_trusted(url))
         if scheme != "https" and not is_exempt:
-            raise LeftToPip("an index is neither HTTPS nor a trusted host")
+            raise FallbackToPip("an index is neither HTTPS nor a trusted host")
     only_binary = set(options.values("only-binary"))
     in_files = any(each.name == "only-binary" and each.place == "file" for each in options.given)
     is_without_builds = options.get("no-deps") or (only_binary == {":all:"} and not in_files)
     if any(map(options.get, FOR_TAGS)) and not is_without_builds:
-        raise LeftToPip("another platform needs --only-binary :all: or --no-deps")
+        raise FallbackToPip("another platform needs --only-binary :all: or --no-deps")

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from dpip.features.install.options import LeftToPip
+from dpip.features.install.options import FallbackToPip
 from dpip.resolver.installing import dependencies_in, parse_metadata
 from dpip.simple.names import normalize
 
@@ -43,12 +43,12 @@ class PackageMetadata(NamedTuple):
 def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
     """Return the distributions in some folders by name; of two, that in the earlier folder.
 
-    Raises LeftToPip for those that pips would read in different ways, BadMetadata and OSError.
+    Raises FallbackToPip for those that pips would read in different ways, BadMetadata and OSError.
     """
     distributions: dict[str, PackageMetadata] = {}
     for folder in map(Path, folders):
         if folder.suffix == ".egg" or folder.is_file():
-            raise LeftToPip(f"packages are imported from {folder.name}")
+            raise FallbackToPip(f"packages are imported from {folder.name}")
         entries = sorted(folder.iterdir()) if folder.is_dir() else []
         for path in (each for each in entries if each.suffix.lower() == ".dist-info"):
             package = PackageMetadata.parse((path / "METADATA").read_bytes(), path)
@@ -56,12 +56,12 @@ def installed_in(folders: Iterable[str]) -> dict[str, PackageMetadata]:
             first = distributions.setdefault(name, package)
             is_twice = first.path != path and first.path.parent == folder
             if is_twice or package.record.repaired or not normalize(path.stem).startswith(name):
-                raise LeftToPip(f"the installed {path.name} is not in order")
+                raise FallbackToPip(f"the installed {path.name} is not in order")
         for path in (each for each in entries if each.suffix.lower() in {".egg-info", ".egg-link"}):
             # An editable install by setuptools leaves one in the project, which pip passes over.
             if (
                 normalize(path.stem.partition("-")[0]) not in distributions
                 or folder.name == "site-packages"
             ):
-                raise LeftToPip(f"{path.name} was installed in an old way")
+                raise FallbackToPip(f"{path.name} was installed in an old way")
     return distributions

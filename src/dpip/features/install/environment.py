@@ -16,7 +16,7 @@ import msgspec
 from dpip.base.http.pip_config import in_file, in_variables, pip_of
 from dpip.base.safe_path import with_safe_path
 from dpip.client.target_environment import named_python
-from dpip.features.install.options import LeftToPip
+from dpip.features.install.options import FallbackToPip
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -112,13 +112,13 @@ class PythonProbe:
         )  # fmt: skip
 
     def answer(self) -> PythonFacts:
-        """Wait for the answer. Raises LeftToPip."""
+        """Wait for the answer. Raises FallbackToPip."""
         output, _ = self._process.communicate()
         try:
             # Unlike msgspec, `json` reads paths that are not valid Unicode.
             return msgspec.convert(json.loads(output.rpartition(b"\n")[2]), PythonFacts)
         except ValueError:
-            raise LeftToPip("dpip cannot examine this Python") from None
+            raise FallbackToPip("dpip cannot examine this Python") from None
 
 
 def python_version(options: PipOptions) -> tuple[int, ...]:
@@ -130,7 +130,7 @@ def python_version(options: PipOptions) -> tuple[int, ...]:
 def read_settings(command: str, pip: PipFacts, environ: Mapping[str, str]) -> list[dict[str, str]]:
     """Return what pip has in `[global]`, in the command's section, and in variables.
 
-    The order of the files is that of pip's manual. Raises LeftToPip.
+    The order of the files is that of pip's manual. Raises FallbackToPip.
     """
     named = environ.get("PIP_CONFIG_FILE", "")
     user_files = [] if named and Path(named).exists() else pip.user_files
@@ -140,7 +140,7 @@ def read_settings(command: str, pip: PipFacts, environ: Mapping[str, str]) -> li
         try:
             of_file = in_file(Path(path))
         except ValueError:
-            raise LeftToPip(f"dpip cannot read {path}") from None
+            raise FallbackToPip(f"dpip cannot read {path}") from None
         for name, values in sections.items():
             values.update(of_file.get(name, {}))
     return [*sections.values(), in_variables(environ)]

@@ -22,7 +22,7 @@ from dpip.base.http.transport import Transport
 from dpip.base.http.urls import local_path
 from dpip.base.threads import in_parallel
 from dpip.cli.output import Progress
-from dpip.features.install.options import LeftToPip
+from dpip.features.install.options import FallbackToPip
 from dpip.home import Home
 from dpip.resolver import IndexConfig, Pin, ProxyKind, ResolveCache, Resolver
 from dpip.resolver.installing import MAX_TRANSFERS, PipSearch, hash_of, is_standard_page
@@ -74,7 +74,7 @@ class _PipTransport(Transport):
 
 
 class PipFetcher:
-    """The requests of one command. Close it after use. Raises LeftToPip and DpipError.
+    """The requests of one command. Close it after use. Raises FallbackToPip and DpipError.
 
     The command's variables name the proxy. Files go to `folder`, and parsed pages and metadata stay
     in the home.
@@ -86,7 +86,7 @@ class PipFetcher:
         indexes, links = options.indexes(pip.default_index), options.values("find-links")
         for place in links:
             if "://" not in place.removeprefix("file://") and any(local_path(place).glob("*.htm*")):
-                raise LeftToPip("a folder of --find-links has pages")
+                raise FallbackToPip("a folder of --find-links has pages")
         self.sources = ("",) * bool(links) + tuple(indexes)
         connection = from_environment(environ)._replace(
             # Each of the variables names a file with the proxy's certificate. This one is pip's.
@@ -131,7 +131,7 @@ class PipFetcher:
         for file in (choice.file for choice in result if choice.file):
             if unquote(urlsplit(file.url).path).rpartition("/")[2] != file.filename:
                 # pip goes by the URL.
-                raise LeftToPip(f"the URL of {file.filename} has another name")
+                raise FallbackToPip(f"the URL of {file.filename} has another name")
         return result
 
     def download(
@@ -151,7 +151,7 @@ class PipFetcher:
             elif hash_of(have / file.filename) == sha256:
                 downloaded[name] = DownloadedFile(have / file.filename, sha256)
             else:
-                raise LeftToPip(f"the folder has another {file.filename}")
+                raise FallbackToPip(f"the folder has another {file.filename}")
         # The largest first, so that it does not come last and alone.
         pins.sort(key=lambda pin: pin.file.size or 0, reverse=True)
         with progress(self._options, "downloading", is_bytes=True) as line:
@@ -166,5 +166,5 @@ class PipFetcher:
             file = self._resolver.downloads.hashed(file, keep=True)
         allowed = [each for given in choice.by_user for each in given.hashes]
         if allowed and f"sha256:{file.sha256}" not in allowed:
-            raise LeftToPip(f"{file.filename} has none of the required hashes")
+            raise FallbackToPip(f"{file.filename} has none of the required hashes")
         return file

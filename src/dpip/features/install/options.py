@@ -83,7 +83,7 @@ _REFRESH = "refresh-package"
 Place = Literal["setting", "argument", "file"]
 
 
-class LeftToPip(Exception):
+class FallbackToPip(Exception):
     """pip has to do the job. The text says why, as in "lamp 1.0 may have to be replaced"."""
 
 
@@ -143,20 +143,20 @@ class PipOptions(NamedTuple):
 
 
 def parse_arguments(arguments: Sequence[str]) -> PipOptions:
-    """Parse what follows `pip` on a command line. Raises LeftToPip."""
+    """Parse what follows `pip` on a command line. Raises FallbackToPip."""
     given = list(parse_argv(arguments, "argument"))
     command = next((each for each in given if not each.name), None)
     if command is None or command.value not in HANDLED:
-        raise LeftToPip("the command is neither install nor download")
+        raise FallbackToPip("the command is neither install nor download")
     before = given[: given.index(command)]
     if any(each.name not in {"quiet", "verbose", "no-cache-dir", "no-input"} for each in before):
-        raise LeftToPip("there are options before the command")
+        raise FallbackToPip("there are options before the command")
     given.remove(command)
     return PipOptions(command.value, given)
 
 
 def parse_argv(argv: Iterable[str], place: Place) -> Iterator[GivenOption]:
-    """Yield the options and requirements in `argv`. Raises LeftToPip for unknown options."""
+    """Yield the options and requirements in `argv`. Raises FallbackToPip if one is unknown."""
     rest = list(argv)[::-1]
     while rest:
         arg = rest.pop()
@@ -171,11 +171,11 @@ def parse_argv(argv: Iterable[str], place: Place) -> Iterator[GivenOption]:
             value, is_attached = arg[2:], len(arg) > 2
         name = _ALIASES.get(written) or _NEGATIONS.get(written, written)
         if name not in _TAKES_VALUE or written == "warn-conflicts":
-            raise LeftToPip(f"dpip does not know the option {shown}")
+            raise FallbackToPip(f"dpip does not know the option {shown}")
         if _TAKES_VALUE[name] and (is_attached or rest):
             yield GivenOption(name, value if is_attached else rest.pop(), place)
         elif _TAKES_VALUE[name] or (is_attached and arg.startswith("--")):
-            raise LeftToPip(f"{shown} is not used as it should be")
+            raise FallbackToPip(f"{shown} is not used as it should be")
         else:
             yield GivenOption(name, "" if written in _NEGATIONS else "1", place)
             if is_attached:

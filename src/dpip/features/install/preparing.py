@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class PreparedTrees:
-    """The trees of wheels in the staging `folder`. Thread-safe. Raises LeftToPip and OSError."""
+    """The trees of wheels in the staging `folder`. Thread-safe. Raises FallbackToPip, OSError."""
 
     def __init__(self, python: PythonFacts, pip: PipFacts, folder: Path) -> None:
         assert python.layout is not None, "`decision.py` has checked it"

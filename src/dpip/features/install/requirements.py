@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.features.install.options import FOR_TAGS, GivenOption, LeftToPip, parse_argv
+from dpip.features.install.options import FOR_TAGS, FallbackToPip, GivenOption, parse_argv
 from dpip.resolver.formats.requirements_txt import logical_lines, parse_requirement, split_argv
 from dpip.resolver.installing import applies
 from dpip.resolver.project_files import ProjectFiles
@@ -36,7 +36,7 @@ _LOCK = re.compile(r"pylock(\.[^.]+)?\.toml")
 
 
 class WantedPackages:
-    """Reads all that a command names. Raises LeftToPip, PipMayDiffer and UsageError."""
+    """Reads all that a command names. Raises FallbackToPip, PipMayDiffer and UsageError."""
 
     def __init__(self, options: PipOptions, pip: PipFacts, environ: Mapping[str, str]) -> None:
         self._pip = pip
@@ -54,7 +54,7 @@ class WantedPackages:
         """Those whose marker is false."""
 
         if not any(map(options.values, ("", "editable", "requirement"))):
-            raise LeftToPip("nothing is required")
+            raise FallbackToPip("nothing is required")
         for path in options.values("constraint"):
             self._add_file(path, is_constraint=True)
         for kind in ("", "editable"):
@@ -81,7 +81,7 @@ class WantedPackages:
             # Even if its marker is false, a requirement with hashes makes pip require them.
             self._in_files.append(GivenOption("require-hashes", "1", "file"))
         if is_constraint and (requirement.url or requirement.extras or hashes):
-            raise LeftToPip("a constraint has a URL, extras or hashes")
+            raise FallbackToPip("a constraint has a URL, extras or hashes")
         if not applies(requirement, self._pip.markers, ()):
             self.ignored += [] if is_constraint else [requirement]
         elif is_constraint:
@@ -95,9 +95,9 @@ class WantedPackages:
     def _add_file(self, path: str, *, is_constraint: bool, depth: int = 0) -> None:
         # What is read from a pipe would be missing for pip, should it have to do the job.
         if path.startswith(("/dev/", "/proc/", "file:")) or path.endswith((".toml", "]")):
-            raise LeftToPip("a requirements file is no plain file")
+            raise FallbackToPip("a requirements file is no plain file")
         if depth > MAX_DEPTH:
-            raise LeftToPip("requirements files include each other too deeply")
+            raise FallbackToPip("requirements files include each other too deeply")
         for number, written in logical_lines(self._read(path)):
             line = _VARIABLE.sub(lambda match: self._environ.get(match[1]) or match[0], written)
             # The options begin at the first argument with a dash.
@@ -107,7 +107,7 @@ class WantedPackages:
                 hashes = [each.value for each in options]
                 self._add(GivenOption("", text, "file"), hashes, is_constraint=is_constraint)
             elif text or len(options) != 1 or not options[0].name:
-                raise LeftToPip(f"dpip does not handle the options in line {number} of {path}")
+                raise FallbackToPip(f"dpip does not handle the options in line {number} of {path}")
             else:
                 self._add_option(options[0], Path(path).parent, is_constraint, depth)
 
@@ -129,20 +129,20 @@ class WantedPackages:
         from packaging import pylock, tags  # noqa: PLC0415 - slow, rarely needed
 
         if self._pip.release < FIRST_PIP_FOR_LOCKS or any(map(options.get, FOR_TAGS)):
-            raise LeftToPip(f"dpip does not know how this pip reads {path.name}")
+            raise FallbackToPip(f"dpip does not know how this pip reads {path.name}")
         try:
             lock = pylock.Pylock.from_dict(tomllib.loads(self._read(str(path))))
             compatible = [tags.Tag(*tag.split("-")) for tag in self._pip.tags]
             selected = list(lock.select(environment=self._pip.markers, tags=compatible))  # type: ignore[arg-type]
         except (pylock.PylockValidationError, pylock.PylockSelectError) as error:
-            raise LeftToPip(f"{path.name}: {error}") from None
+            raise FallbackToPip(f"{path.name}: {error}") from None
         for package, file in selected:
             if not isinstance(file, pylock.PackageWheel | pylock.PackageSdist):
-                raise LeftToPip(
+                raise FallbackToPip(
                     f"{path.name} has a folder, a repository or a URL for {package.name}"
                 )
             if not package.version or "sha256" not in file.hashes:
-                raise LeftToPip(f"{path.name} has no version and SHA-256 for {package.name}")
+                raise FallbackToPip(f"{path.name} has no version and SHA-256 for {package.name}")
             url = (path.parent / file.path).absolute().as_uri() if file.path else file.url or ""
             sha256, is_wheel = file.hashes["sha256"], isinstance(file, pylock.PackageWheel)
             self.locked[package.name] = CandidateFile(

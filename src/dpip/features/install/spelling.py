@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from dpip.features.install.options import LeftToPip
+from dpip.features.install.options import FallbackToPip
 from dpip.resolver.installing import parse_dependency
 from dpip.simple.names import normalize
 
@@ -45,7 +45,7 @@ def spellings(
 def check_extras(
     lines: Sequence[str], choices: Sequence[PipChoice], packages: Mapping[str, PackageMetadata]
 ) -> None:
-    """Raise LeftToPip if an extra in use has several spellings. Older pips tell them apart."""
+    """Raise FallbackToPip if an extra in use has several spellings. Older pips tell them apart."""
     used = {extra for choice in choices for extra in choice.extras}
     metadata = [packages[choice.record.name].written for choice in choices]
     requirements = [*lines, *(line for each in metadata for line in each.requires_dist)]
@@ -53,4 +53,4 @@ def check_extras(
     texts += [extra for each in metadata for extra in each.provides_extra]
     for extra in _NAME.findall(" ".join(texts)):
         if normalize(extra) in used and normalize(extra) != extra:
-            raise LeftToPip(f"this pip may not take the extra {extra} for {normalize(extra)}")
+            raise FallbackToPip(f"this pip may not take the extra {extra} for {normalize(extra)}")

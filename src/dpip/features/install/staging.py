@@ -17,7 +17,7 @@ import shutil
 from typing import TYPE_CHECKING
 
 from dpip.base.system.locks import writing
-from dpip.features.install.options import LeftToPip
+from dpip.features.install.options import FallbackToPip
 from dpip.features.install.signals import Stopped
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ def _created(target: Path) -> Iterator[None]:
 def commit(trees: Sequence[Path], target: Path) -> None:
     """Move the contents of some folders into `target`: all of them, or after an error none.
 
-    Raises LeftToPip if a file would replace one with other content, and OSError.
+    Raises FallbackToPip if a file would replace one with other content, and OSError.
     """
     merged, *others = trees
     for tree in others:
@@ -90,12 +90,12 @@ def _moves(tree: Path, target: Path) -> Iterator[tuple[Path, Path]]:
         if not os.path.lexists(destination):
             yield source, destination
         elif destination.is_symlink():
-            raise LeftToPip(f"{source.name} would be written through a link")
+            raise FallbackToPip(f"{source.name} would be written through a link")
         elif source.is_dir() and destination.is_dir():
             yield from _moves(source, destination)
         elif not _is_same(source, destination):
             # Which one stays depends on pip's order, and the old one could not be brought back.
-            raise LeftToPip(f"{source.name} would replace another file of that name")
+            raise FallbackToPip(f"{source.name} would replace another file of that name")
 
 
 def _is_same(new: Path, old: Path) -> bool:

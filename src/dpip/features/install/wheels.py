@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.features.install.distributions import PackageMetadata
-from dpip.features.install.options import LeftToPip
+from dpip.features.install.options import FallbackToPip
 from dpip.installer import wheel_install
 from dpip.simple.names import normalize
 
@@ -36,7 +36,7 @@ _TEMPLATE = re.compile(
 def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
     """Return the metadata of an ordinary wheel.
 
-    Raises LeftToPip, BadWheel, BadMetadata, OSError and `wheel_install.ZIP_ERRORS`.
+    Raises FallbackToPip, BadWheel, BadMetadata, OSError and `wheel_install.ZIP_ERRORS`.
     """
     with zipfile.ZipFile(path) as archive:
         names = [member.orig_filename for member in archive.infolist()]
@@ -51,7 +51,7 @@ def read_wheel(path: Path, *, to_install: bool) -> PackageMetadata:
         else:
             oddity = _oddity(archive, names, info) if to_install else ""
     if oddity:
-        raise LeftToPip(f"{path.name} is unusual: {oddity}")
+        raise FallbackToPip(f"{path.name} is unusual: {oddity}")
     return package._replace(has_headers=any(".data/headers/" in name for name in names))
 
 
@@ -84,7 +84,7 @@ def _oddity(archive: zipfile.ZipFile, names: list[str], info: str) -> str:
 
 
 def script_template(python: str, pip: PipFacts) -> str:
-    """Return the text of the scripts that a pip writes for a Python. Raises LeftToPip, OSError.
+    """Return the text of the scripts that a pip writes for a Python. Raises FallbackToPip, OSError.
 
     It has changed several times, so it is read from that pip's source. Importing these modules
     instead would take as long as starting pip.
@@ -95,5 +95,5 @@ def script_template(python: str, pip: PipFacts) -> str:
     with Path(python).open("rb") as program:
         is_wrapper = program.read(2) == b"#!"
     if match is None or is_wrapper:
-        raise LeftToPip("dpip does not know which scripts this pip writes")
+        raise FallbackToPip("dpip does not know which scripts this pip writes")
     return textwrap.dedent(ast.literal_eval(match[1] or match[2]))

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from dpip.base.safe_path import with_safe_path
-from dpip.features.install.options import LeftToPip
+from dpip.features.install.options import FallbackToPip
 from dpip.installer import wheel_install
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class Workers:
         list(self._callers.map(call, items))
 
     def submit(self, function: str, **arguments: Any) -> Future[Any]:
-        """Have a function of `worker.py` called. Its result raises OSError and LeftToPip."""
+        """Have a function of `worker.py` called. Its result raises OSError and FallbackToPip."""
         return self._requests.submit(self._ask, function, arguments)
 
     def _ask(self, function: str, arguments: dict[str, Any]) -> Any:
@@ -81,7 +81,7 @@ class Workers:
         if outcome == "OSError":
             raise OSError(*value)
         if outcome == "BadWheel":
-            raise LeftToPip(value)
+            raise FallbackToPip(value)
         return value
 
 

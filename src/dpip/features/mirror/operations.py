@@ -27,8 +27,8 @@ class NodeSync:
     def __init__(self, core: NodeCore, followed: FollowedLayer) -> None:
         self._core = core
         self._followed = followed
-        self.questions: Operations = {"upstream": self.upstream}
-        self.changes: Operations = {"sync": self.sync}
+        self.queries: Operations = {"upstream": self.upstream}
+        self.commands: Operations = {"sync": self.sync}
 
     async def upstream(self) -> dict[str, Any]:
         """Return the node's settings `offline` and `index_url`, and what it takes from pip."""

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    resolve.add_question(parser, several_targets=True)
+    resolve.add_resolve_options(parser, several_targets=True)
     add = parser.add_argument
     add("-o", "--output", metavar="FILE", required=True, help="File to create, such as app.pyz")
     add("-m", "--entry-point", metavar="MODULE[:FUNCTION]", help="Module or function to run")

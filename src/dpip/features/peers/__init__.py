@@ -1,1 +1,1 @@
-"""Exchange of package news and files with other nodes, over KOI-net and HTTP."""
+"""Exchange of package events and files with other nodes, over KOI-net and HTTP."""

@@ -17,7 +17,7 @@ from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.client import control
-from dpip.features.peers.news.trust import key_hash, key_hashes
+from dpip.features.peers.events.trust import key_hash, key_hashes
 from dpip.features.peers.peer import PeerStatus
 from dpip.features.peers.status import KoiState, NoNetworkState
 from dpip.home import Home, check_format
@@ -116,8 +116,10 @@ def _peers(config: Settings, inspection: KoiState) -> list[dict[str, Any]]:
         listed = ()
     by_rid = {one["rid"]: one for one in listed}
     rows = [by_rid.get(row["rid"], asdict(PeerStatus())) | row for row in inspection.peers()]
-    no_news = dict.fromkeys(("rid", "type", "tells_us", "we_tell")) | {"waiting": 0}
-    rows += sorted((one | no_news for one in listed if not one["rid"]), key=lambda row: row["url"])
+    no_events = dict.fromkeys(("rid", "type", "tells_us", "we_tell")) | {"waiting": 0}
+    rows += sorted(
+        (one | no_events for one in listed if not one["rid"]), key=lambda row: row["url"]
+    )
     for row in rows:
         row["trusted"] = key_hash(row["rid"] or "") in key_hashes(config.trusted_nodes)
     return rows
@@ -125,12 +127,12 @@ def _peers(config: Settings, inspection: KoiState) -> list[dict[str, Any]]:
 
 def _peer_line(row: dict[str, Any]) -> str:
     files = counted(row["files"], "file")
-    news = [
+    directions = [
         _subscription(row["tells_us"], row["we_tell"]),
         f"{row['waiting']} events waiting" if row["waiting"] else "",
         "trusted" if row["trusted"] else "",
     ]
-    facts = [row["url"] or "no address", ", ".join(filter(None, news))] if row["rid"] else []
+    facts = [row["url"] or "no address", ", ".join(filter(None, directions))] if row["rid"] else []
     facts += [
         f"also at {', '.join(row['other_urls'])}" if row["other_urls"] else "",
         f"has sent {files}, {format_size(row['size'])}" if row["files"] or not row["rid"] else "",

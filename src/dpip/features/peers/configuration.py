@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import may_hold_token
-from dpip.features.peers.news.trust import key_hash
+from dpip.features.peers.events.trust import key_hash
 from dpip.features.peers.operations import contact_url
 from dpip.ipfs.archive import is_sha256
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -31,7 +31,7 @@ def withheld_routes(index: Index) -> frozenset[str]:
 
 
 def is_secret_url(settings: Settings, index: Index, url: str, origin: str) -> bool:
-    """Return whether the URL of a file, from a page of the index `origin`, may not be in news."""
+    """Return whether the URL of a file, from a page of the index `origin`, may not be in events."""
     # With `share_upstream on`, the owner has said that upstream is for everybody.
     return not settings.share_upstream and may_hold_token(url, origin or index.upstream.url)
 

@@ -13,13 +13,13 @@ from starlette.responses import Response
 from dpip.base.errors import DpipError
 from dpip.base.system.files import make_private
 from dpip.features.peers.configuration import is_secret_url, withheld_routes
-from dpip.features.peers.news.database import PeerDatabase
-from dpip.features.peers.news.handlers import NewsHandlers
-from dpip.features.peers.news.importer import NewsImporter
-from dpip.features.peers.news.publisher import IDLE_INTERVAL, NewsPublisher
-from dpip.features.peers.news.quota import UnlistedNodeQuota
-from dpip.features.peers.news.rids import KINDS, IpnsName, PrivateRelease, PypiVerdict
-from dpip.features.peers.news.trust import (
+from dpip.features.peers.events.database import PeerDatabase
+from dpip.features.peers.events.handlers import EventHandlers
+from dpip.features.peers.events.importer import EventImporter
+from dpip.features.peers.events.publisher import IDLE_INTERVAL, EventPublisher
+from dpip.features.peers.events.quota import UnlistedNodeQuota
+from dpip.features.peers.events.rids import KINDS, IpnsName, PrivateRelease, PypiSignedRule
+from dpip.features.peers.events.trust import (
     BlockedNodes,
     Trust,
     TrustPolicy,
@@ -29,7 +29,7 @@ from dpip.features.peers.news.trust import (
     save_terms,
 )
 from dpip.features.peers.operations import contact_url
-from dpip.features.peers.recovery import recover_identity, recover_news, recover_state
+from dpip.features.peers.recovery import recover_events, recover_identity, recover_state
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.network.contact import Contact, introduce
 from koinode.network.response_handler import ResponseHandler
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.types import Receive, Scope, Send
 
-    from dpip.features.peers.news.index_heads import IndexHeads
+    from dpip.features.peers.events.index_heads import IndexHeads
     from dpip.node.core import NodeCore
     from koinode import KnowledgeHandler
     from koinode.signing import PrivateKey
@@ -67,7 +67,7 @@ class PeersUnusable(DpipError):
     """The node cannot take part in the network."""
 
     slug = "peers-unusable"
-    default_hint = "move a damaged koi.sqlite3 away: peers send their news again"
+    default_hint = "move a damaged koi.sqlite3 away: peers send their events again"
 
 
 class KoiConnection:
@@ -91,11 +91,12 @@ class _KoiResponse(Response):
 class KoiNode:
     """The KOI-net node: its answers to other nodes, and background tasks.
 
-    Private news is stored like any other, and `Trust.is_hidden` keeps it from every answer and
-    delivery. Only a request with a valid token goes to an app that hides nothing.
+    Private events are stored like any others, and `Trust.is_hidden` keeps them from every answer
+    and delivery. Only a request with a valid token goes to an app that hides nothing.
     Nothing is remembered about who had a token, so one that is revoked or expired ends at once.
 
-    `heads` are those of published and subscribed indexes, and `verdicts` handles news of blocks.
+    `heads` are those of published and subscribed indexes, and `signed_rules` handles events about
+    blocks.
     """
 
     def __init__(
@@ -103,12 +104,12 @@ class KoiNode:
         core: NodeCore,
         connection: KoiConnection,
         heads: IndexHeads,
-        verdicts: KnowledgeHandler,
+        signed_rules: KnowledgeHandler,
     ) -> None:
         self._core = core
         self._settings = settings = core.settings
         self._heads = heads
-        self._verdicts = verdicts
+        self._signed_rules = signed_rules
         self.blocked = BlockedNodes(core.stored.state)
         self.trust = Trust(
             key_hashes(settings.trusted_nodes), core.index, heads.is_followed, self.blocked
@@ -118,7 +119,7 @@ class KoiNode:
         self._folder = home.koi
         """It has the state and the key of the KOI node."""
         self._expects_peers = bool(settings.first_contact) or home.mirror_config.exists()
-        """Whether news is created even without peers, for later subscribers."""
+        """Whether events are created even without peers, for later subscribers."""
         self._contacted, self._joined = asyncio.Event(), asyncio.Event()
         self._database = PeerDatabase(home.peer_database)
         self._catalog = core.stored.catalog
@@ -188,6 +189,7 @@ class KoiNode:
         should_publish = partial(self._should_publish, node)
         try:
             yield {
+                # These names are labels of metrics, so they keep the earlier word for events.
                 "peers: incoming news": importer.run,
                 "peers: outgoing news": lambda: publisher.run(should_publish, self._contacted),
                 "peers: index heads": lambda: self._publish_heads(node),
@@ -213,20 +215,20 @@ class KoiNode:
         self._database.close()
 
     def _should_publish(self, node: NodeInterface) -> bool:
-        """Return whether news must be created, because there are or will be peers."""
+        """Return whether events must be created, because there are or will be peers."""
         has_peers = any(rid != node.identity.rid for rid, _ in node.graph.profiles())
         return has_peers or self._expects_peers
 
     async def _publish_heads(self, node: NodeInterface) -> None:
         """Publish new heads that other processes published or found, for ever."""
         while True:
-            if news := await asyncio.to_thread(self._heads.new_heads, node.cache):
-                node.processor.accept(news)
+            if events := await asyncio.to_thread(self._heads.new_heads, node.cache):
+                node.processor.accept(events)
             await asyncio.sleep(HEAD_INTERVAL if self._should_publish(node) else 2 * IDLE_INTERVAL)
 
     def _start(
         self, url: str, loop: asyncio.AbstractEventLoop
-    ) -> tuple[NodeInterface, NewsImporter, NewsPublisher]:
+    ) -> tuple[NodeInterface, EventImporter, EventPublisher]:
         """Start the KOI node; close everything again if that fails."""
         with contextlib.suppress(OSError):
             # It holds the node's key, and the home may be open to other users.
@@ -234,7 +236,7 @@ class KoiNode:
             make_private(self._folder)
         recover_state(self._folder)
         cache = Cache(self._folder)
-        importer = NewsImporter(
+        importer = EventImporter(
             catalog=self._catalog,
             database=self._database,
             cache=cache,
@@ -244,7 +246,7 @@ class KoiNode:
         )
         with contextlib.ExitStack() as undo:
             undo.callback(cache.store.abandon)
-            recover_news(self._database, cache, self._catalog.epoch)
+            recover_events(self._database, cache, self._catalog.epoch)
             node = self._build(url, importer, cache)
             undo.pop_all()
             undo.callback(_close, node)
@@ -256,7 +258,7 @@ class KoiNode:
                 Contact.parse(contact_url(contact)), node.network.caller, node.network.runner
             )
             node.network.runner.spawn(introduction)
-        publisher = NewsPublisher(
+        publisher = EventPublisher(
             self._catalog,
             self._database,
             node.processor,
@@ -266,11 +268,11 @@ class KoiNode:
         )
         return node, importer, publisher
 
-    def _build(self, url: str, importer: NewsImporter, cache: Cache) -> NodeInterface:
+    def _build(self, url: str, importer: EventImporter, cache: Cache) -> NodeInterface:
         settings, trust = self._settings, self.trust
         recover_identity(self._folder, cache)
-        handlers = NewsHandlers(
-            trust, self._heads, on_news=importer.add_news, on_hint=importer.recheck
+        handlers = EventHandlers(
+            trust, self._heads, on_event=importer.add_event, on_hint=importer.recheck
         )
         node = NodeInterface(
             name=settings.name,
@@ -279,19 +281,19 @@ class KoiNode:
             cache=cache,
             use_kobj_processor_thread=True,
             first_contact=next(map(contact_url, settings.first_contact), None),
-            handlers=[*coordinator_handlers, *handlers.handlers, self._verdicts],
+            handlers=[*coordinator_handlers, *handlers.handlers, self._signed_rules],
             rid_types_of_interest=(KoiNetNode, KoiNetEdge, *KINDS),
             policy=TrustPolicy(trust, UnlistedNodeQuota(cache.store)),
             allowed_networks=tuple(settings.peer_networks),
             allow_unsigned=settings.allow_unsigned,
         )
         node.inbox.is_stranger = lambda sender: not trust.trusts(sender)
-        node.network.undated = frozenset({IpnsName, PypiVerdict})
+        node.network.undated = frozenset({IpnsName, PypiSignedRule})
         node.network.response_handler.audience = trust
         return node
 
     def _apply_terms(self, node: NodeInterface) -> None:
-        """Exchange all news again if this node trusts, or shows, more than in its last run."""
+        """Exchange all events again if this node trusts, or shows, more than in its last run."""
         terms, before = self._terms, load_terms(self._database)
         if terms.widens(before):
             node.network.cursors.clear()

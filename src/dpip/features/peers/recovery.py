@@ -1,6 +1,6 @@
 """Recovery of the KOI state: damaged files are renamed before they are opened, so the node starts.
 
-Peers send lost news again. A lost key cannot be restored: the node gets a new identity.
+Peers send lost events again. A lost key cannot be restored: the node gets a new identity.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from koinode.signing import PrivateKey
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.features.peers.news.database import PeerDatabase
+    from dpip.features.peers.events.database import PeerDatabase
     from koinode import Cache
 
 log = logging.getLogger(__name__)
@@ -39,8 +39,8 @@ def recover_state(directory: Path) -> None:
         )
 
 
-def recover_news(database: PeerDatabase, cache: Cache, epoch: int) -> None:
-    """Publish everything again if the database with this node's news was lost."""
+def recover_events(database: PeerDatabase, cache: Cache, epoch: int) -> None:
+    """Publish everything again if the database with this node's events was lost."""
     if database.cursor(epoch) and cache.store.row("SELECT 1 FROM bundle LIMIT 1") is None:
         database.set_cursor(epoch, 0)
 

@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from dpip.features.peers.discovery.koi import PeerGraph
+    from dpip.features.peers.events.index_heads import IndexHeads
     from dpip.features.peers.koi_node import KoiConnection
-    from dpip.features.peers.news.index_heads import IndexHeads
     from dpip.features.peers.peer import PeerStatus
     from dpip.node.admin.application import Operations
     from dpip.node.core import NodeCore
@@ -71,8 +71,8 @@ class PeerSources:
 class PeersService(Service, Explainer):
     """A node among its peers.
 
-    The keyword arguments are what other features tell peers or take from them: `verdicts` handles
-    news of blocks, and `heads` are those of published indexes.
+    The keyword arguments are what other features tell peers or take from them: `signed_rules`
+    handles events about blocks, and `heads` are those of published indexes.
     """
 
     def __init__(
@@ -81,11 +81,11 @@ class PeersService(Service, Explainer):
         sources: PeerSources,
         koi: KoiConnection,
         *,
-        verdicts: KnowledgeHandler,
+        signed_rules: KnowledgeHandler,
         heads: IndexHeads,
     ) -> None:
         self._core = core
-        self.koi_node = KoiNode(core, koi, heads, verdicts)
+        self.koi_node = KoiNode(core, koi, heads, signed_rules)
         # The settings may have changed since the last run. A full disk must not stop the node.
         self._forget_untrusted().exception()
         self.network = sources.network
@@ -100,8 +100,8 @@ class PeersService(Service, Explainer):
             Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: server.answer),
         ]
         self.live_settings: LiveSettings = {LIVE_SETTINGS: self.port.apply}
-        self.questions: Operations = {"key": self.key}
-        self.changes: Operations = {"add_peer": self.add_peer, "remove_peer": self.remove_peer}
+        self.queries: Operations = {"key": self.key}
+        self.commands: Operations = {"add_peer": self.add_peer, "remove_peer": self.remove_peer}
 
     def start(self, url: str) -> None:
         """Start looking for peers, and join the KOI network."""

@@ -75,9 +75,9 @@ def run(args: argparse.Namespace) -> int:
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
         )
-    if (home := Home(loaded.home)).is_guest and not args.check:
+    if (home := Home(loaded.home)).is_secondary and not args.check:
         sys.stderr.write(
-            f"warning: {home.keeper()} keeps this home, so what is fetched here is temporary, and"
+            f"warning: {home.primary()} is the primary, so what is fetched here is temporary, and"
             " for this machine only; for all machines, run this there\n"
         )
     fetched = PrefetchResult() if args.check else _fetch(tasks, loaded, args)

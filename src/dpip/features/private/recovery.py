@@ -57,6 +57,7 @@ class Recovered:
     tokens: int
     routes: int
     rulings: int
+    """The number of rule entries. The name is a key of the `--json` output."""
     lost_uploads: list[LostUpload]
     team_waits: bool
     """Whether this is a team's server, which now waits for its owner: see `note_restore`."""

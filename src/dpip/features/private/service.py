@@ -65,7 +65,7 @@ class PrivateService(Service):
             Route(f"/legacy{AND_BELOW}", None, Access.OWN_LOGIN, self._upload_server),
         ]
         operation = core.changes.operation
-        self.changes: Operations = {
+        self.commands: Operations = {
             "import_project": self.import_project,
             "public_names": self.public_names,
             "upstream_has": self.upstream_has,
@@ -115,7 +115,7 @@ class PrivateService(Service):
         yield {"left_out": await asyncio.shield(accept())}
 
     def _upload_server(self, _: View) -> Endpoint:
-        self._core.stored.home.require_keeper("an upload")
+        self._core.stored.home.require_primary("an upload")
         scratch, limit = self._core.stored.contents.files.scratch, self._core.settings.max_file_size
         return UploadServer(self.packages, self.uploads, scratch, max_file_size=limit).answer
 

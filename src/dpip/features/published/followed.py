@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dpip.cache.pages.cache import PageCache
     from dpip.cache.protocols import FileFetcher, PageFetcher
     from dpip.features.published.indexes import Subscription
-    from dpip.features.published.keep import Keeper
+    from dpip.features.published.keep import Replicator
     from dpip.ipfs import CID, Blockstore
     from dpip.settings import Settings
     from dpip.simple.model import File
@@ -38,14 +38,18 @@ _CONFIRMED = "confirmed by upstream"
 class FollowedIndex(PublishedIndex):
     """An index of the setting `followed_indexes`, at the newest head that the home knows."""
 
-    keeper: Keeper
+    replicator: Replicator
 
     def __init__(
-        self, subscription: Subscription, settings: Settings, store: Blockstore, keeper: Keeper
+        self,
+        subscription: Subscription,
+        settings: Settings,
+        store: Blockstore,
+        replicator: Replicator,
     ) -> None:
         home = settings.home
         path = partial(subscription.path, home)
-        super().__init__(subscription.label, store, path, settings.timeouts, keeper)
+        super().__init__(subscription.label, store, path, settings.timeouts, replicator)
         self.subscription = subscription
         self.closed_since = _first_use(subscription.marker(home)) if subscription.only else 0.0
         """Since when it has been in force as a closed index; 0 if it is open.

@@ -48,7 +48,7 @@ SPARE = 256 * 2**20
 """Free bytes on the disk below which no more is fetched: an index can be of any size."""
 
 
-class Keeper:
+class Replicator:
     """Keeps one followed index. Thread-safe. Methods raise IpfsError.
 
     `source` reads from the home, else from the `network`, which is None when offline. With

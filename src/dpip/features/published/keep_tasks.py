@@ -19,7 +19,7 @@ from dpip.simple.repository import UpstreamInvalid
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.features.published.keep import Keeper
+    from dpip.features.published.keep import Replicator
     from dpip.features.published.layer import FollowedLayer
     from dpip.ipfs import CID
     from dpip.store.catalog.file_records import FileRecord
@@ -34,19 +34,19 @@ RETRY_INTERVAL = 30.0
 STOP_TIMEOUT = 5.0
 
 
-class KeeperTasks:
+class ReplicatorTasks:
     """Brings what is kept up to date after each new head and each download.
 
     The node calls `keep_used` and `keep_whole` periodically, as two tasks: storing a whole index
     can take long, and the projects in use must not wait for that. Each works in a thread, because a
-    `Keeper` blocks.
+    `Replicator` blocks.
     """
 
     def __init__(self, followed: FollowedLayer) -> None:
         self._followed = followed
         self._downloaded: set[str] = set()
         """The projects with new archives since the last `keep_used`."""
-        self._done: dict[Keeper, tuple[CID, float]] = {}
+        self._done: dict[Replicator, tuple[CID, float]] = {}
         """The root that was kept last, and when to try again."""
         self._working: dict[bool, Future[None]] = {}
         """The latest thread of `keep_whole` (True) and of `keep_used` (False)."""
@@ -72,7 +72,9 @@ class KeeperTasks:
         self._is_closed = True
         wait(self._working.values(), STOP_TIMEOUT)
 
-    async def _for_each(self, keep: Callable[[Keeper, CID, Stop], None], *, whole: bool) -> None:
+    async def _for_each(
+        self, keep: Callable[[Replicator, CID, Stop], None], *, whole: bool
+    ) -> None:
         indexes = self._followed.indexes
 
         def stop() -> bool:
@@ -85,23 +87,23 @@ class KeeperTasks:
                     continue
                 # An index without a valid head has no root yet. A later round will find one.
                 with contextlib.suppress(NoHead, UpstreamInvalid):
-                    keep(index.keeper, index.root(), stop)
+                    keep(index.replicator, index.root(), stop)
 
         self._working[whole] = in_thread(work)
         await asyncio.wrap_future(self._working[whole])
 
-    def _keep_used(self, keeper: Keeper, root: CID, stop: Stop, names: set[str]) -> None:
-        done, retry_at = self._done.get(keeper, (None, 0.0))
+    def _keep_used(self, replicator: Replicator, root: CID, stop: Stop, names: set[str]) -> None:
+        done, retry_at = self._done.get(replicator, (None, 0.0))
         try:
             if done != root or time.monotonic() > retry_at:
                 # There is a new head, or a retry is due. No other is needed unless this fails.
-                self._done[keeper] = root, float("inf")
-                keeper.follow(root, stop)
+                self._done[replicator] = root, float("inf")
+                replicator.follow(root, stop)
             elif names:
                 # Downloads also come from upstream, of projects that this index does not have.
-                for name in names & keeper.projects():
-                    keeper.keep_files(root, name)
+                for name in names & replicator.projects():
+                    replicator.keep_files(root, name)
         except IpfsError as error:
-            self._done[keeper] = root, time.monotonic() + RETRY_INTERVAL
+            self._done[replicator] = root, time.monotonic() + RETRY_INTERVAL
             extra = {"cause": "keeping an index"}
             log.warning("cannot keep the index at %s yet: %s", root, error, extra=extra)

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING
 
 from dpip.cache.files.fetchers import FilesByScheme
 from dpip.features.peers.peer_blocks import PeerBlockstore
+from dpip.features.published.fallback_files import fallback_files, fallback_names
 from dpip.features.published.followed import FollowedIndex
 from dpip.features.published.indexes import Subscription, ipns_names
-from dpip.features.published.keep import Keeper
+from dpip.features.published.keep import Replicator
 from dpip.features.published.refresh_heads import refresh
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.snapshot_pages import SnapshotPages
 from dpip.features.published.snapshot_rules import for_exact_version, with_added
-from dpip.features.published.stand_ins import stand_in_files, stand_in_names
 from dpip.features.published.subscribed import CACHE, SCHEME
 from dpip.ipfs import CachedBlockstore, FailoverBlockstore
 from dpip.ipfs.remote import GatewayBlockstore, in_thread
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from dpip.features.peers.discovery.koi import PeerGraph
     from dpip.ipfs import Blockstore
     from dpip.node.foundation import Foundation
-    from dpip.node.index import Index, StandInFiles
+    from dpip.node.index import FallbackFiles, Index
     from dpip.node.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.page import Page, PageRequest
@@ -76,8 +76,10 @@ class FollowedLayer(UpstreamLayer, Explainer):
             source = CachedBlockstore(FailoverBlockstore([self._local, network]), CACHE)
         indexes, add_archives = [], not splits_archives(settings)
         for one in subscriptions:
-            keeper = Keeper(one.label, self._local, source, network, add_archives=add_archives)
-            indexes.append(FollowedIndex(one, settings, source, keeper))
+            replicator = Replicator(
+                one.label, self._local, source, network, add_archives=add_archives
+            )
+            indexes.append(FollowedIndex(one, settings, source, replicator))
             self._closing.push_async_callback(indexes[-1].aclose)
         return tuple(indexes)
 
@@ -173,16 +175,16 @@ class FollowedLayer(UpstreamLayer, Explainer):
                     return True
         return False
 
-    async def stand_in_names(self) -> set[str]:
+    async def fallback_names(self) -> set[str]:
         """Return the projects that snapshots have."""
-        return await stand_in_names(self.indexes, self._uploads)
+        return await fallback_names(self.indexes, self._uploads)
 
-    async def stand_in_files(self, name: str) -> StandInFiles:
+    async def fallback_files(self, name: str) -> FallbackFiles:
         """Return the files that snapshots have of a project."""
         if not self.is_active:
             return frozenset()
         source = self._foundation.routes().source_of(name)
-        return await stand_in_files(self.indexes, source, self._uploads, name)
+        return await fallback_files(self.indexes, source, self._uploads, name)
 
     async def stored_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that the publishers have of the project of a file."""

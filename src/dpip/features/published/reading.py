@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.features.published import ipfs_content
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.keep import Keeper, fetch_dag
+from dpip.features.published.keep import Replicator, fetch_dag
 from dpip.features.published.refresh_heads import refresh, with_key
 from dpip.features.published.remotes import open_remotes
 from dpip.features.published.subscribed import IndexUnavailable
@@ -145,16 +145,16 @@ def keep_index(
     """Store all of an index at its known root. Raises the errors of `keep_whole`."""
     path = followed.path(settings.home) or ""
     with ipfs_content.opened(settings) as local, open_network(settings, path) as network:
-        keeper = Keeper(followed.label, local, local, network, add_archives=False)
-        keep_whole(keeper, unixfs.split(path)[0], progress=progress)
+        replicator = Replicator(followed.label, local, local, network, add_archives=False)
+        keep_whole(replicator, unixfs.split(path)[0], progress=progress)
 
 
 def keep_whole(
-    keeper: Keeper,
+    replicator: Replicator,
     root: CID,
     stop: Callable[[], bool] = lambda: False,
     progress: Callable[[int, int], object] = lambda _, __: None,
 ) -> None:
     """Store all of an index. Raises IndexUnavailable, and the errors of the content store."""
     with fetch_errors(f"the index at {root}"):
-        keeper.keep_all(root, stop, progress)
+        replicator.keep_all(root, stop, progress)

@@ -9,11 +9,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.features.peers.news.index_heads import IndexHeads
+from dpip.features.peers.events.index_heads import IndexHeads
 from dpip.features.published import ipfs_content
 from dpip.features.published.content_routing import own_provider
 from dpip.features.published.indexes import ipns_names
-from dpip.features.published.keep_tasks import KEEP_INTERVAL, KeeperTasks
+from dpip.features.published.keep_tasks import KEEP_INTERVAL, ReplicatorTasks
 from dpip.features.published.kubo import SYNC_INTERVAL, KuboConnection
 from dpip.features.published.own_index import RENEWAL_INTERVAL, renew
 from dpip.home import Home
@@ -53,7 +53,7 @@ class PublishedService(Service):
         self.kubo = KuboConnection(settings, stored, stored.contents) if settings.kubo else None
         self.remote_blocks = [self.kubo.with_fallback] if self.kubo else []
         self.followed = followed
-        self._keeping = KeeperTasks(self.followed)
+        self._keeping = ReplicatorTasks(self.followed)
         self.heads = IndexHeads(
             ipfs_content.records(settings),
             lambda: head_names(self.followed.settings),

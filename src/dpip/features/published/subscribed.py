@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 
     from dpip.base.timeouts import Timeouts
-    from dpip.features.published.keep import Keeper
+    from dpip.features.published.keep import Replicator
     from dpip.ipfs import CID, Blockstore
     from dpip.simple.model import File, ProjectEntry
 
@@ -73,8 +73,8 @@ class PublishedIndex:
     """A published index as a PageFetcher and FileFetcher.
 
     `store` reads missing blocks from the network. `target` returns the current path of the root,
-    `/ipfs/…`, or None. `label` names the index in messages. A `keeper` stores the pages that are
-    read.
+    `/ipfs/…`, or None. `label` names the index in messages. A `replicator` stores the pages that
+    are read.
     """
 
     def __init__(
@@ -83,9 +83,9 @@ class PublishedIndex:
         store: Blockstore,
         target: Callable[[], str | None],
         timeouts: Timeouts,
-        keeper: Keeper | None = None,
+        replicator: Replicator | None = None,
     ) -> None:
-        self.keeper = keeper
+        self.replicator = replicator
         self.label = label
         self._store = store
         self._target = target
@@ -162,8 +162,12 @@ class PublishedIndex:
 
     async def missing_file(self, name: str) -> CID | None:
         """Return the CID of one of a project's files that the home lacks, or None."""
-        keeper = self.keeper
-        return await self._run(lambda: keeper.missing_file(self.root(), name)) if keeper else None
+        replicator = self.replicator
+        return (
+            await self._run(lambda: replicator.missing_file(self.root(), name))
+            if replicator
+            else None
+        )
 
     async def check_reachable(self, cid: CID) -> None:
         """Raise IndexUnavailable if the sources of a block fail; "not found" is an answer."""
@@ -213,7 +217,9 @@ class PublishedIndex:
         cid, size = await self._locate(url)
         if size > limit:
             raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
-        store = self.keeper.blocks if self.keeper and url.endswith(".metadata") else self._store
+        store = (
+            self.replicator.blocks if self.replicator and url.endswith(".metadata") else self._store
+        )
         return await self._run(lambda: b"".join(unixfs.read(store, cid)))
 
     async def read_tail(self, url: str, length: int) -> Range:
@@ -238,8 +244,8 @@ class PublishedIndex:
     def _page(self, name: str, known: Validators | None) -> Fetched:
         current = self.root()
         project_root = f"{current}/{name}"
-        if self.keeper is not None:
-            self.keeper.keep_pages(current, name)
+        if self.replicator is not None:
+            self.replicator.keep_pages(current, name)
         cid = self._resolve(f"{SCHEME}{project_root}/{JSON_PAGE}")
         validators = Validators(etag=f'"{cid}"')
         if known is not None and known.etag == validators.etag:

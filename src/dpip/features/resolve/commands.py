@@ -76,7 +76,7 @@ FORMATS = ("requirements", "pylock", "json")
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    add_question(parser)
+    add_resolve_options(parser)
     add, flag, many = _adders(parser)
     text = "Write to FILE instead of standard output, and keep what it pins"
     add("-o --output --output-file", "FILE", text)
@@ -95,7 +95,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     flag("--json", "Print errors as JSON")
 
 
-def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = False) -> None:
+def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: bool = False) -> None:
     """Declare the requirements, indexes and rules for versions; `dpip pack` has them too.
 
     Options that `pip download` has are spelled as there.
@@ -238,7 +238,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def options_of(args: argparse.Namespace) -> ResolveOptions:
-    """Return the options that `add_question` has declared."""
+    """Return the options that `add_resolve_options` has declared."""
     names = set(ResolveOptions.__struct_fields__) - {"warn", "origin"}
     given = {name: vars(args)[name] for name in names}
     given["offline"] |= settings.load().offline

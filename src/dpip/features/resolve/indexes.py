@@ -254,7 +254,7 @@ def watched_files() -> list[str]:
     pip_files = pip_config.configuration(None, os.environ)
     names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, Home.state]
     names += [Home.catalog, Path(f"{Home.catalog}-wal"), Home.changes]
-    # A guest of a shared home has its own files, and depends on the keeper's too.
+    # A secondary of a shared home has its own files, and depends on the primary's too.
     roots = dict.fromkeys((home, Home(home).shared.root))
     return [*(str(root / name) for root in roots for name in names), *map(str, pip_files)]
 

@@ -4,7 +4,7 @@ A laptop moves, and in another network the name of the team's node may lead to a
 token, and the names of packages, go only to an address that has just shown the team's key.
 
 Every answer is signed (`protocol.py`), and so renews that proof. Once it is older than PROOF_AGE,
-or after a failure or a sleep, the next question is preceded by `AskKey`, which has neither the
+or after a failure or a sleep, the next query is preceded by `AskKey`, which has neither the
 token nor a name. Files are not signed, so they are requested only while the proof holds.
 """
 
@@ -99,7 +99,7 @@ class TeamClient:
         self._clock_offset = _clock_offset()
         self._has_dead_connections = False
         self.problem: TeamError | None = None
-        """Why the last question was not answered."""
+        """Why the last query was not answered."""
 
     @property
     def is_connected(self) -> bool:
@@ -114,14 +114,14 @@ class TeamClient:
         return abs(_clock_offset() - self._clock_offset) > 1
 
     def notice_sleep(self) -> bool:
-        """Return `has_slept`; if so, the next question connects anew and asks for the key."""
+        """Return `has_slept`; if so, the next query connects anew and asks for the key."""
         if not self.has_slept:
             return False
         self._clock_offset, self._proven_at = _clock_offset(), 0.0
         self._has_dead_connections = True
         return True
 
-    async def ask(self, question: protocol.Question) -> protocol.Answer:
+    async def ask(self, query: protocol.Query) -> protocol.Answer:
         """Return the node's verified answer. Raises TeamError."""
         url = self.invitation.url
         try:
@@ -138,7 +138,7 @@ class TeamClient:
             if not self.is_connected:
                 # Without the token. Whoever cannot sign the answer gets nothing more.
                 await self._exchange(protocol.AskKey())
-            answer = await self._exchange(question)
+            answer = await self._exchange(query)
             if isinstance(answer, protocol.TokenRefused):
                 raise InvitationRefused(
                     f"the team's node {url} refuses the invitation: it is wrong, has expired or"
@@ -148,24 +148,24 @@ class TeamClient:
             self.problem = error
             raise
         self.problem, self._proven_at = None, time.time()
-        # Not a `problem`: the node has shown its key, and may well answer other questions.
+        # Not a `problem`: the node has shown its key, and may well answer other queries.
         if isinstance(answer, protocol.CannotAnswer):
             kind = TeamRestored if answer.is_restored else TeamError
             raise kind(f"the team's node {url} cannot answer: {answer.message}")
         return answer
 
-    async def await_news(self, question: protocol.AwaitNews) -> protocol.Answer | None:
-        """Return the verified answer, or None if the node does not hold the question.
+    async def await_events(self, query: protocol.AwaitEvents) -> protocol.Answer | None:
+        """Return the verified answer, or None if the node does not hold the query.
 
         A failure is no `problem`: a proxy may have ended a connection that was idle.
         """
         if not self.is_connected:
             return None
         try:
-            answer = await self._exchange_once(question)
+            answer = await self._exchange_once(query)
         except TeamError:
             return None
-        # While the question was open, the machine may have slept or another question have failed.
+        # While the query was open, the machine may have slept or another query have failed.
         if self.is_connected:
             self._proven_at = time.time()
         return None if isinstance(answer, protocol.CannotAnswer) else answer
@@ -189,28 +189,28 @@ class TeamClient:
         """Close all connections."""
         await self._pool.aclose()
 
-    async def _exchange(self, question: protocol.Question) -> protocol.Answer:
-        """Ask a question, and once more if it fails at once."""
+    async def _exchange(self, query: protocol.Query) -> protocol.Answer:
+        """Send a query, and once more if it fails at once."""
         began = time.monotonic()
         try:
-            return await self._exchange_once(question)
+            return await self._exchange_once(query)
         except TeamUnreachable:
             # The server may have closed an idle connection, and aiohttp does not repeat a POST.
             # That shows at once. After a slow failure, a second one would only double the wait.
             if time.monotonic() - began > self.settings.timeouts.team_rules_after_silence:
                 raise
-        return await self._exchange_once(question)
+        return await self._exchange_once(query)
 
-    async def _exchange_once(self, question: protocol.Question) -> protocol.Answer:
+    async def _exchange_once(self, query: protocol.Query) -> protocol.Answer:
         base, received = self.invitation.url, bytearray()
         url, headers, limit = base + protocol.PATH, self._login, self.settings.page_size_limit
-        if isinstance(question, protocol.AskKey):
+        if isinstance(query, protocol.AskKey):
             # It may go to a stranger.
             headers, limit = {}, MAX_HELLO
         # The signature covers the nonce, so that an earlier answer cannot be replayed.
-        request = msgspec.json.encode(protocol.TeamRequest(secrets.token_hex(16), question))
+        request = msgspec.json.encode(protocol.TeamRequest(secrets.token_hex(16), query))
         try:
-            transport = await self._open(is_held=isinstance(question, protocol.AwaitNews))
+            transport = await self._open(is_held=isinstance(query, protocol.AwaitEvents))
             async with (
                 asyncio.timeout(LONGEST_ANSWER),
                 ask(transport, url, headers, data=request) as response,
@@ -238,7 +238,7 @@ class TeamClient:
         return answer
 
     async def _open(self, *, is_held: bool) -> AsyncTransport:
-        """Return a transport for one question."""
+        """Return a transport for one query."""
         if self._connection is None:
             self._connection = await asyncio.to_thread(connection_settings)
         url = self.invitation.url

@@ -232,7 +232,7 @@ async def _ask_rules(invitation: Invitation, loaded: Settings) -> RulesAnswer:
 
 def _summary(rules: TeamRules) -> str:
     names = sum(source == TEAM for source in rules.routes.values())
-    blocks = sum(ruling.action is Action.BLOCK for ruling in rules.rulings)
+    blocks = sum(entry.action is Action.BLOCK for entry in rules.rule_entries)
     counts = {"private names": names, "blocks": blocks, "known malware": len(rules.malicious)}
     parts = [f"{what}: {count:,}" for what, count in counts.items() if count]
     if rules.cooldown:

@@ -104,11 +104,11 @@ class RulesIssuer:
         now = time.time()
         decisions = self._decisions()
         policy = self._guard.policy
-        in_force = (ruling for ruling in decisions.rulings if ruling.action is not Action.UNBLOCK)
+        in_force = (entry for entry in decisions.rule_entries if entry.action is not Action.UNBLOCK)
         rules = TeamRules(
             name=self._core.settings.name,
             routes=decisions.routes,
-            rulings=[replace(ruling, issuer="") for ruling in in_force],
+            rule_entries=[replace(entry, issuer="") for entry in in_force],
             cooldown=decisions.cooldown,
             cooldown_exceptions=policy.cooldown.exceptions_without_logins(),
             malicious=policy.advisories.malicious(),
@@ -126,17 +126,17 @@ class RulesIssuer:
         # The rules must lack nothing that is stored, even if the node has not applied it yet.
         policy.reload()
         sources = self._core.stored.routes().patterns().items()
-        rulings = [
+        rule_entries = [
             # Members need not know the user name, nor why a block has ended.
-            replace(ruling, by="", why="" if ruling.action is Action.UNBLOCK else ruling.why)
-            for ruling in policy.rulings
-            if not ruling.subject.name
-            or guard.applies(ruling, is_public=guard.is_public(ruling.subject.name))
+            replace(entry, by="", why="" if entry.action is Action.UNBLOCK else entry.why)
+            for entry in policy.rule_entries
+            if not entry.subject.name
+            or guard.applies(entry, is_public=guard.is_public(entry.subject.name))
         ]
         return Receipt(
             routes={key: source if source == DEFAULT_SOURCE else TEAM for key, source in sources},
             made_public=self._last_times(*owner_log.MAKING_PUBLIC),
-            rulings=rulings,
+            rule_entries=rule_entries,
             revoked=self._last_times(owner_log.Step.REVOKE),
             cooldown=policy.cooldown.seconds,
             quarantines=policy.quarantines_for_team(),

@@ -1,7 +1,7 @@
-"""The members that a team's node has heard from, and its questions to them.
+"""The members that a team's node has heard from, and its queries to them.
 
-Nothing can reach a member. So a question waits until the member next asks for the rules; the
-node makes it do so by answering the `AwaitNews` that the member has left open.
+Nothing can reach a member. So a query waits until the member next asks for the rules; the
+node makes it do so by answering the `AwaitEvents` that the member has left open.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Contact(msgspec.Struct, frozen=True):
 
 
 @dataclass(eq=False)
-class _Question:
+class _Query:
     subject: str
     waiting: set[str]
     answers: dict[str, list[Holding]] = field(default_factory=dict)
@@ -65,7 +65,7 @@ class Members:
         self._catalog = catalog
         self._seen: dict[str, Contact] = {}
         """By label: the name of the invitation, a comma, and that of the machine."""
-        self._questions: list[_Question] = []
+        self._queries: list[_Query] = []
         self._watching: asyncio.Task[None] | None = None
         self.waiting = 0
         """The number of members in `await_change`."""
@@ -79,7 +79,7 @@ class Members:
         if not self._is_saved:
             self._is_saved = True
             text = msgspec.json.encode(self._seen).decode()
-            with contextlib.suppress(DpipError):  # as on a full disk; the next question tries again
+            with contextlib.suppress(DpipError):  # as on a full disk; the next query tries again
                 await asyncio.wrap_future(self._catalog.set_mark(MEMBERS_MARK, text))
 
     def note(self, member: str, serial: int | None, report: MemberReport | None) -> None:
@@ -92,7 +92,7 @@ class Members:
         return dict(self._seen)
 
     async def await_change(self, version: Callable[[], object]) -> None:
-        """Return when `version()` changes, at a new question, or after HOLD seconds."""
+        """Return when `version()` changes, at a new query, or after HOLD seconds."""
         # One task serves all who wait.
         if self._watching is None or self._watching.done():
             self._watching = asyncio.create_task(self._watch(version, self._state(version)))
@@ -110,7 +110,7 @@ class Members:
                 await asyncio.sleep(CHECK_INTERVAL)
 
     def _state(self, version: Callable[[], object]) -> object:
-        return version(), *self._questions
+        return version(), *self._queries
 
     def admit(self, invitation: str, member: str) -> bool:
         """Return whether a member is listed, or its invitation has room for one more.
@@ -134,30 +134,30 @@ class Members:
         last = self._seen.get(member, Contact())
         self._seen[member] = msgspec.structs.replace(last, at=time.time())
         self._is_saved = False
-        return [each.subject for each in self._questions if member not in each.answers]
+        return [each.subject for each in self._queries if member not in each.answers]
 
     def report(self, member: str, subject: str, copies: list[Holding]) -> None:
         """Take the answer of a member that is listed."""
-        for question in self._questions:
-            if question.subject == subject and member in self._seen:
-                question.answers[member] = copies
-                question.waiting.discard(member)
-                if not question.waiting:
-                    question.is_answered.set()
+        for query in self._queries:
+            if query.subject == subject and member in self._seen:
+                query.answers[member] = copies
+                query.waiting.discard(member)
+                if not query.waiting:
+                    query.is_answered.set()
 
     async def who_has(self, subject: str) -> dict[str, list[Holding] | str]:
         """Return each member's copies of a subject, or a text that says why it did not answer."""
         recent = time.time() - PATIENCE
-        question = _Question(subject, {name for name, c in self._seen.items() if c.at > recent})
-        self._questions.append(question)
+        query = _Query(subject, {name for name, c in self._seen.items() if c.at > recent})
+        self._queries.append(query)
         try:
-            if question.waiting:
+            if query.waiting:
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(question.is_answered.wait(), PATIENCE)
+                    await asyncio.wait_for(query.is_answered.wait(), PATIENCE)
         finally:
-            self._questions.remove(question)
+            self._queries.remove(query)
         unanswered = {name: f"last seen {moment(c.at)}" for name, c in self._seen.items()}
-        return {**unanswered, **question.answers}
+        return {**unanswered, **query.answers}
 
 
 def _recent(contacts: dict[str, Contact]) -> dict[str, Contact]:

@@ -1,7 +1,7 @@
 """A member keeps the rules of its team current.
 
 It asks before it serves packages, unless it has just done so. So a laptop that was asleep has the
-rules before its first install, and nothing has to reach it. In the background it leaves a question
+rules before its first install, and nothing has to reach it. In the background it leaves a query
 open, which the team's node answers when the rules change: so they are recent when the network is
 gone. The last rules hold until newer ones arrive. If those cannot be stored, nothing is served.
 
@@ -32,7 +32,7 @@ from dpip.features.team.client import InvitationRefused, TeamError
 from dpip.features.team.protocol import (
     MAX_COPIES,
     AskRules,
-    AwaitNews,
+    AwaitEvents,
     CopiesReport,
     CopiesWanted,
     ReceiptWanted,
@@ -42,7 +42,7 @@ from dpip.features.team.protocol import (
 from dpip.features.team.receipts import dropped
 from dpip.features.team.stored_rules import KeptRules
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
-from dpip.store.shared_state import FROM_KEEPER
+from dpip.store.shared_state import FROM_PRIMARY
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -58,9 +58,9 @@ log = logging.getLogger(__name__)
 MAX_AGE = 2.0
 """Seconds for which packages are served without asking for the rules again."""
 INTERVAL = 15.0
-"""Seconds between questions in the background, unless the team's node says when to ask."""
+"""Seconds between queries in the background, unless the team's node says when to ask."""
 POLL_DELAY = 0.25
-"""Seconds between an answer and the next open question, so that many changes cost few requests."""
+"""Seconds between an answer and the next open query, so that many changes cost few requests."""
 SAVE_INTERVAL = 300.0
 """Seconds after which a confirmation is written to disk again."""
 
@@ -72,19 +72,19 @@ class OlderRules(TeamError):
     default_hint = "if the team's node was restored from a backup, repeat the lost changes there"
 
 
-async def ask_for_rules(client: TeamClient, question: AskRules, teams: Teams | None) -> Answer:
+async def ask_for_rules(client: TeamClient, query: AskRules, teams: Teams | None) -> Answer:
     """Ask for the rules; first return the receipt of the stored ones, if the node has lost them.
 
     `teams` is None if the home has no state yet. Raises TeamError and the errors of `State`.
     """
     key = client.invitation.key
-    serial = question.known
+    serial = query.known
     if serial is None and teams and (stored := await asyncio.to_thread(teams.of, key)):
         serial = stored[0].serial
     if serial is None or teams is None:
-        return await client.ask(question)
-    question = msgspec.structs.replace(question, stored=serial)
-    answer = await client.ask(msgspec.structs.replace(question, offers_receipt=True))
+        return await client.ask(query)
+    query = msgspec.structs.replace(query, stored=serial)
+    answer = await client.ask(msgspec.structs.replace(query, offers_receipt=True))
     if not isinstance(answer, ReceiptWanted):
         return answer
     stored = await asyncio.to_thread(teams.of, key)
@@ -92,7 +92,7 @@ async def ask_for_rules(client: TeamClient, question: AskRules, teams: Teams | N
         # If this fails, the node does not vouch for its rules, and `keep_rules` compares them.
         with contextlib.suppress(TeamError):
             await client.ask(ReturnReceipt(receipt))
-    return await client.ask(question)
+    return await client.ask(query)
 
 
 def keep_rules(
@@ -119,16 +119,16 @@ def keep_rules(
     return rules
 
 
-def adopt_rules_of_keeper(teams: Teams, invitation: Invitation) -> None:
-    """On a guest of a shared home, store the keeper's rules if they are newer and lack nothing.
+def adopt_rules_of_primary(teams: Teams, invitation: Invitation) -> None:
+    """On a secondary machine, store the primary's rules if they are newer and lack nothing.
 
-    Otherwise the guest keeps its own, and can return them to the team's node. Raises the errors of
-    `State`.
+    Otherwise the secondary keeps its own, and can return them to the team's node. Raises the errors
+    of `State`.
     """
     own = teams.kept()
-    if own is None or (of_keeper := teams.of(FROM_KEEPER + invitation.key)) is None:
+    if own is None or (of_primary := teams.of(FROM_PRIMARY + invitation.key)) is None:
         return
-    (serial, confirmed_at), rules = of_keeper
+    (serial, confirmed_at), rules = of_primary
     if serial > own.serial:
         try:
             keep_rules(teams, invitation, RulesAnswer(serial, rules, index=""), confirmed_at)
@@ -162,7 +162,7 @@ class Membership:
         self._saved_at = self._asked_at = 0.0
         self._asking: asyncio.Task[None] | None = None
         self._problem: DpipError | None = None
-        """Why the last question has failed."""
+        """Why the last query has failed."""
         self._is_unresponsive = False
 
     async def require_rules(self) -> None:
@@ -181,24 +181,24 @@ class Membership:
             kind = InvitationRefused if isinstance(problem, InvitationRefused) else TeamError
             raise kind(message, hint=problem.hint)
 
-    async def refresh(self, news: RulesAnswer | None = None) -> None:
-        """Ask for the rules, and wait a while for them. Concurrent callers share one question.
+    async def refresh(self, pushed: RulesAnswer | None = None) -> None:
+        """Ask for the rules, and wait a while for them. Concurrent callers share one query.
 
-        `news` are rules that have just arrived, which then need not be asked for.
+        `pushed` are rules that have just arrived, which then need not be asked for.
         """
         if self._client.notice_sleep():
             # The machine may be in another network now.
-            self._is_unresponsive, self._asked_at, news = False, 0.0, None
+            self._is_unresponsive, self._asked_at, pushed = False, 0.0, None
             if self._asking is not None:
                 self._asking.cancel()
             self._asking = None
         if self._asking is None or self._asking.done():
-            self._asking = asyncio.create_task(self._ask(news))
+            self._asking = asyncio.create_task(self._ask(pushed))
         asking, seconds = self._asking, self._timeouts.team_rules
         if self._is_unresponsive and self._stored_rules is not None:
             # Without rules the request would fail, so then it is worth waiting in full.
             seconds = self._timeouts.team_rules_after_silence
-        # The question goes on after the time-out, and a late answer is still applied.
+        # The query goes on after the time-out, and a late answer is still applied.
         await asyncio.wait([asking], timeout=seconds)
         if not asking.done():
             self._is_unresponsive, self._asked_at = True, time.time()
@@ -209,19 +209,19 @@ class Membership:
 
     async def follow(self) -> None:
         """Keep the rules current, until this is cancelled."""
-        news = None
+        pushed = None
         while True:
             # An answer without rules may mean that the team wants something else, such as a report
-            # for `who-has`. The ordinary question finds out.
-            await self.refresh(news if isinstance(news, RulesAnswer) else None)
-            news, next_time = None, time.monotonic() + INTERVAL
+            # for `who-has`. The ordinary query finds out.
+            await self.refresh(pushed if isinstance(pushed, RulesAnswer) else None)
+            pushed, next_time = None, time.monotonic() + INTERVAL
             await asyncio.sleep(POLL_DELAY)
             if self._stored_rules is not None and self._problem is None:
-                news = await self._client.await_news(
-                    AwaitNews(self._stored_rules.serial, self._machine)
+                pushed = await self._client.await_events(
+                    AwaitEvents(self._stored_rules.serial, self._machine)
                 )
-            if news is None:
-                # The question was not held open, so the member polls.
+            if pushed is None:
+                # The query was not held open, so the member polls.
                 await asyncio.sleep(next_time - time.monotonic())
 
     def describe(self) -> dict[str, Any]:
@@ -243,11 +243,11 @@ class Membership:
             with contextlib.suppress(DpipError):
                 await asyncio.to_thread(self._teams.confirm, self._stored_rules.confirmed_at)
 
-    async def _ask(self, news: RulesAnswer | None) -> None:
+    async def _ask(self, pushed: RulesAnswer | None) -> None:
         """Update the rules. A failure is not raised, but kept as `_problem`."""
         began = time.monotonic()
         try:
-            await self._update(news)
+            await self._update(pushed)
         except DpipError as error:
             # Once for each kind of failure, or a laptop on a train would log it all day.
             if self._problem is None or self._problem.slug != error.slug:
@@ -260,14 +260,19 @@ class Membership:
         self._is_unresponsive = was_slow and not self._client.is_connected
         self._asked_at = time.time()
 
-    async def _update(self, news: RulesAnswer | None) -> None:
+    async def _update(self, pushed: RulesAnswer | None) -> None:
         """Apply new rules or confirm the stored ones, and answer the team's `who-has`."""
         kept, now = self._stored_rules, time.time()
-        answer: Answer | None = news
-        # News counts only if it is newer: another question may have overtaken the open one.
-        if news is None or kept is None or news.serial <= kept.serial or not news.follows_yours:
-            question = AskRules(kept.serial if kept else None, self._machine, self._report())
-            answer = await ask_for_rules(self._client, question, self._teams)
+        answer: Answer | None = pushed
+        # Pushed rules count only if they are newer: another query may have overtaken them.
+        if (
+            pushed is None
+            or kept is None
+            or pushed.serial <= kept.serial
+            or not pushed.follows_yours
+        ):
+            query = AskRules(kept.serial if kept else None, self._machine, self._report())
+            answer = await ask_for_rules(self._client, query, self._teams)
         if isinstance(answer, RulesAnswer):
             await self._adopt(answer, now)
             self._stored_rules, self._saved_at = KeptRules(answer.serial, now), now
@@ -280,7 +285,7 @@ class Membership:
                 with contextlib.suppress(DiskFull, HomeNotWritable):
                     await asyncio.to_thread(self._teams.confirm, now)
         if isinstance(answer, CopiesWanted):
-            # The team's node cannot reach a member, so its question comes as an answer.
+            # The team's node cannot reach a member, so its query comes as an answer.
             for subject in answer.subjects:
                 copies = await self._copies(Subject.parse(subject))
                 await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))

@@ -1,8 +1,8 @@
 """What a member asks its team's node, and how it knows that the answer is the node's.
 
-A member posts a question to `/team/`, with a random nonce. The node signs its answer together with
+A member posts a query to `/team/`, with a random nonce. The node signs its answer together with
 the hash of that request, with its KOI-net key. So an answer fits one request only: it cannot be
-forged, replayed or given for another question, whatever carries it, and no clock is involved.
+forged, replayed or given for another query, whatever carries it, and no clock is involved.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MAX_REQUEST = 2**20
 MAX_COPIES = 200
 """Copies in a `CopiesReport`, so that it fits into a request."""
 HOLD = 15.0
-"""Seconds for which `AwaitNews` is held. Proxies and NAT drop idle connections in the end."""
+"""Seconds for which `AwaitEvents` is held. Proxies and NAT drop idle connections in the end."""
 MAX_UNPACKED = 2**28
 """Bytes of an answer after decompression."""
 _PURPOSE = b"dpip-team\n"
@@ -67,10 +67,10 @@ class ReturnReceipt(msgspec.Struct, tag=True):
     receipt: SignedReceipt
 
 
-class AwaitNews(msgspec.Struct, tag=True):
+class AwaitEvents(msgspec.Struct, tag="AwaitNews"):  # the wire format keeps the earlier name
     """Gets `RulesAnswer` when the rules change; `Nothing` if copies are wanted, or after `HOLD`.
 
-    A node that holds too many questions already sends `CannotAnswer`.
+    A node that holds too many queries already sends `CannotAnswer`.
     """
 
     known: int
@@ -135,13 +135,13 @@ class TokenRefused(msgspec.Struct, tag=True):
 
 
 class CannotAnswer(msgspec.Struct, tag=True):
-    """The node cannot answer this question. With `is_restored`, it waits for its owner."""
+    """The node cannot answer this query. With `is_restored`, it waits for its owner."""
 
     message: str
     is_restored: bool = False
 
 
-Question = AskKey | AskRules | AwaitNews | AskPage | CopiesReport | ReturnReceipt
+Query = AskKey | AskRules | AwaitEvents | AskPage | CopiesReport | ReturnReceipt
 Answer = (
     Nothing | RulesAnswer | ReceiptWanted | CopiesWanted | PageAnswer | TokenRefused | CannotAnswer
 )
@@ -151,7 +151,7 @@ class TeamRequest(msgspec.Struct):
     """The body of a request, as JSON."""
 
     nonce: str
-    question: Question
+    query: Query = msgspec.field(name="question")  # the wire format keeps the earlier name
 
 
 class _Signed(msgspec.Struct):

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.features.guard.rules import Action, Ruling
+from dpip.features.guard.rules import Action, RuleEntry
 from dpip.features.guard.team_rules import SignedReceipt
 from dpip.simple.routing import (
     DEFAULT_SOURCE,
@@ -63,7 +63,8 @@ class Receipt(msgspec.Struct, frozen=True):
     """As in `TeamRules`."""
     made_public: dict[str, float] = {}
     """When the owner last made each name or `prefix*` public."""
-    rulings: list[Ruling] = []
+    # Receipts are signed and stored with the field's earlier name.
+    rule_entries: list[RuleEntry] = msgspec.field(default_factory=list, name="rulings")
     """The latest of each issuer about each subject, including those that lift a block."""
     revoked: dict[str, float] = {}
     """When each token was revoked, by its ID."""
@@ -138,14 +139,14 @@ def lost_routes(returned: Receipt, own: Receipt) -> dict[str, str]:
     return lost
 
 
-def newer_rulings(returned: Iterable[Ruling], own: Iterable[Ruling]) -> list[Ruling]:
-    """Return the `returned` rulings that are later than all `own` ones about the same subject."""
-    latest = {_topic(ruling): ruling.at for ruling in sorted(own, key=lambda ruling: ruling.at)}
-    return [ruling for ruling in returned if ruling.at > latest.get(_topic(ruling), 0.0)]
+def newer_rule_entries(returned: Iterable[RuleEntry], own: Iterable[RuleEntry]) -> list[RuleEntry]:
+    """Return the `returned` entries that are later than all `own` ones about the same subject."""
+    latest = {_topic(entry): entry.at for entry in sorted(own, key=lambda entry: entry.at)}
+    return [entry for entry in returned if entry.at > latest.get(_topic(entry), 0.0)]
 
 
-def _topic(ruling: Ruling) -> tuple[str, bool, str]:
-    return ruling.issuer, ruling.action is Action.ALLOW, ruling.subject.key
+def _topic(entry: RuleEntry) -> tuple[str, bool, str]:
+    return entry.issuer, entry.action is Action.ALLOW, entry.subject.key
 
 
 def is_more_private(pattern: str, own: Receipt, returned: Receipt) -> bool:
@@ -164,7 +165,7 @@ def dropped(stored: TeamRules, serial: int, new: TeamRules) -> list[str]:
 
     A member checks this if the server does not vouch for the stored rules, which have the `serial`.
     That happens if their receipt could not be returned, if one of the two versions is from a dpip
-    that made no receipts, and if the new rules come from the keeper of a shared home.
+    that made no receipts, and if the new rules come from the primary of a shared home.
     """
     if stored.receipt is None and new.receipt is None:
         return []  # such a server cannot say what it has lifted
@@ -172,10 +173,10 @@ def dropped(stored: TeamRules, serial: int, new: TeamRules) -> list[str]:
     # The stored rules may have no receipt, but their serial is at least their time in milliseconds.
     routes = lost_routes(Receipt(issued_at=serial / 1000, routes=stored.routes), later)
     names = [project_of(pattern) for pattern, source in routes.items() if source == PRIVATE]
-    blocked = {ruling.subject.key for ruling in new.rulings if ruling.action is Action.BLOCK}
+    blocked = {entry.subject.key for entry in new.rule_entries if entry.action is Action.BLOCK}
     blocks = [
-        f"the block of {ruling.subject}"
-        for ruling in newer_rulings(stored.rulings, later.rulings)
-        if ruling.action is Action.BLOCK and ruling.subject.key not in blocked
+        f"the block of {entry.subject}"
+        for entry in newer_rule_entries(stored.rule_entries, later.rule_entries)
+        if entry.action is Action.BLOCK and entry.subject.key not in blocked
     ]
     return [*(f"the private name {name}" for name in names), *blocks]

@@ -105,7 +105,7 @@ def take_back(state: State, policy: GuardPolicy, returned: Receipt, own: Receipt
     if state.write("UPDATE team_recovery SET is_waiting=1 WHERE resumed_at<?", returned.issued_at):
         log.warning("%s: %s", WAITING, RESUME_HINT)
     _take_names(state, returned, own)
-    _take_rulings(state, policy, returned)
+    _take_rule_entries(state, policy, returned)
     _take_quarantines(state, policy, returned)
     _take_revocations(state, returned, own)
     _note_settings(state, returned, own)
@@ -144,23 +144,23 @@ def _take_names(state: State, returned: Receipt, own: Receipt) -> None:
             )
 
 
-def _take_rulings(state: State, policy: GuardPolicy, returned: Receipt) -> None:
-    own = [*policy.log.latest(), *policy.rulings]
+def _take_rule_entries(state: State, policy: GuardPolicy, returned: Receipt) -> None:
+    own = [*policy.log.latest(), *policy.rule_entries]
     candidates = []
-    for ruling in receipts.newer_rulings(returned.rulings, own):
-        if policy.trusts(ruling.issuer):
-            candidates.append(ruling)
-        elif ruling.action is Action.BLOCK:
+    for entry in receipts.newer_rule_entries(returned.rule_entries, own):
+        if policy.trusts(entry.issuer):
+            candidates.append(entry)
+        elif entry.action is Action.BLOCK:
             # The trust in its issuer was lost too. As the owner's block, it holds all the same.
-            candidates.append(msgspec.structs.replace(ruling, issuer=""))
-    for ruling in receipts.newer_rulings(candidates, own):
-        text = f"{ruling.action} {ruling.subject}" + (f" ({ruling.why})" if ruling.why else "")
-        if ruling.action is Action.UNBLOCK and ruling.at > time.time():
+            candidates.append(msgspec.structs.replace(entry, issuer=""))
+    for entry in receipts.newer_rule_entries(candidates, own):
+        text = f"{entry.action} {entry.subject}" + (f" ({entry.why})" if entry.why else "")
+        if entry.action is Action.UNBLOCK and entry.at > time.time():
             # The clock has gone back as well, so a block that looks older may be the later one.
             _note(state, text)
         else:
             _note(state, text, is_taken_back=True)
-            policy.log.add(msgspec.structs.replace(ruling, by=_AUTHOR))
+            policy.log.add(msgspec.structs.replace(entry, by=_AUTHOR))
 
 
 def _take_quarantines(state: State, policy: GuardPolicy, returned: Receipt) -> None:

@@ -67,15 +67,15 @@ class TeamServer:
         """Members that wait leave half of the connections to everybody else."""
 
     async def answer(self, request: Request) -> Response:
-        """Return the signed answer to a question. Members believe no refusal that is not signed."""
+        """Return the signed answer to a query. Members believe no refusal that is not signed."""
         body = await read_body(request, protocol.MAX_REQUEST)
         try:
-            question = msgspec.json.decode(body, type=protocol.TeamRequest).question
+            query = msgspec.json.decode(body, type=protocol.TeamRequest).query
         except (ValueError, msgspec.DecodeError, RecursionError) as error:
-            raise BadRequest(f"not a question of a member: {error}") from None
+            raise BadRequest(f"not a query of a member: {error}") from None
         key = await self._key()
         try:
-            answer = await self._answer(request, question, key)
+            answer = await self._answer(request, query, key)
         except ProjectNotFound:
             answer = Nothing()
         except DpipError as error:
@@ -85,112 +85,110 @@ class TeamServer:
         signed = sign() if isinstance(answer, Nothing) else await asyncio.to_thread(sign)
         return uncached(signed, "application/vnd.msgpack")
 
-    async def _answer(
-        self, request: Request, question: protocol.Question, key: PrivateKey
-    ) -> Answer:
-        if isinstance(question, protocol.AskKey):
+    async def _answer(self, request: Request, query: protocol.Query, key: PrivateKey) -> Answer:
+        if isinstance(query, protocol.AskKey):
             return Nothing()
         # A receipt needs no token: this node has signed it, and may have lost the token as well.
-        if isinstance(question, protocol.ReturnReceipt):
-            return await self._take_back(question, key)
+        if isinstance(query, protocol.ReturnReceipt):
+            return await self._take_back(query, key)
         if (
-            isinstance(question, protocol.AskRules)
-            and question.offers_receipt
-            and not await self._knows_rules_of(question)
+            isinstance(query, protocol.AskRules)
+            and query.offers_receipt
+            and not await self._knows_rules_of(query)
         ):
             return protocol.ReceiptWanted()
         secret = token_from_header(header(request, b"authorization") or "")
         if not secret or (grant := self._tokens.grant(secret)) is None:
             return TokenRefused()
-        if isinstance(question, AskPage):
-            return await self._page(question)
-        return await self._about_rules(question, grant.owner, secret, key)
+        if isinstance(query, AskPage):
+            return await self._page(query)
+        return await self._about_rules(query, grant.owner, secret, key)
 
     async def _about_rules(
         self,
-        question: protocol.AskRules | protocol.AwaitNews | protocol.CopiesReport,
+        query: protocol.AskRules | protocol.AwaitEvents | protocol.CopiesReport,
         invitation: str,
         secret: str,
         key: PrivateKey,
     ) -> Answer:
         members = self._members
-        member = f"{invitation}, {short_line(question.machine)}"
+        member = f"{invitation}, {short_line(query.machine)}"
         # A machine that is not listed gets the rules all the same.
-        is_listed = bool(question.machine) and members.admit(invitation, member)
-        if isinstance(question, protocol.CopiesReport):
-            members.report(member, question.subject, question.copies)
+        is_listed = bool(query.machine) and members.admit(invitation, member)
+        if isinstance(query, protocol.CopiesReport):
+            members.report(member, query.subject, query.copies)
             return Nothing()
         version = self._issuer.version()
         wanted = members.wanted_from(member) if is_listed else []
-        news = await self._news(question, key)
-        report = question.report if isinstance(question, protocol.AskRules) else None
-        members.note(member, question.known, report)
-        if isinstance(question, protocol.AskRules):
-            has_rules = isinstance(news, RulesAnswer)
-            return protocol.CopiesWanted(wanted) if wanted and not has_rules else news
+        update = await self._rules_update(query, key)
+        report = query.report if isinstance(query, protocol.AskRules) else None
+        members.note(member, query.known, report)
+        if isinstance(query, protocol.AskRules):
+            has_rules = isinstance(update, RulesAnswer)
+            return protocol.CopiesWanted(wanted) if wanted and not has_rules else update
         if members.waiting >= self._max_waiting:
             return CannotAnswer("too many members are waiting")
-        if isinstance(news, Nothing) and version == self._issuer.version() and not wanted:
+        if isinstance(update, Nothing) and version == self._issuer.version() and not wanted:
             await members.await_change(self._issuer.version)
             # The token may have been revoked in the meantime.
             if self._tokens.grant(secret) is None:
                 return TokenRefused()
-            return await self._news(question, key)
-        return news
+            return await self._rules_update(query, key)
+        return update
 
-    async def _news(
-        self, question: protocol.AskRules | protocol.AwaitNews, key: PrivateKey
+    async def _rules_update(
+        self, query: protocol.AskRules | protocol.AwaitEvents, key: PrivateKey
     ) -> RulesAnswer | Nothing | CannotAnswer:
         """Return the rules, unless the member has them or this node issues none."""
         # In this order, or the rules could be from just before a receipt was merged.
-        follows_yours = await self._knows_rules_of(question)
+        follows_yours = await self._knows_rules_of(query)
         rules = await self._issuer.rules(key)
         if rules is None:
             return _RESTORED
-        if rules.serial == question.known:
+        if rules.serial == query.known:
             return Nothing()
-        if not follows_yours and _is_from_earlier_dpip(question):
+        if not follows_yours and _is_from_earlier_dpip(query):
             # It would replace its rules without returning or comparing them.
             return CannotAnswer("it has lost this machine's rules; update dpip here to return them")
         return msgspec.structs.replace(rules, follows_yours=follows_yours)
 
-    async def _knows_rules_of(self, question: protocol.AskRules | protocol.AwaitNews) -> bool:
-        serial = question.known
-        if serial is None and isinstance(question, protocol.AskRules):
-            serial = question.stored
+    async def _knows_rules_of(self, query: protocol.AskRules | protocol.AwaitEvents) -> bool:
+        serial = query.known
+        if serial is None and isinstance(query, protocol.AskRules):
+            serial = query.stored
         return serial is not None and await self._issuer.knows(serial)
 
-    async def _take_back(self, question: protocol.ReturnReceipt, key: PrivateKey) -> Answer:
+    async def _take_back(self, query: protocol.ReturnReceipt, key: PrivateKey) -> Answer:
         # Anybody can send one, and so must not be able to occupy more than one thread.
         async with self._verifying:
-            receipt = await asyncio.to_thread(receipts.verify, question.receipt, key.public_text)
+            receipt = await asyncio.to_thread(receipts.verify, query.receipt, key.public_text)
         if receipt is None:
             return CannotAnswer("the returned rules are not signed with its key")
         # If the member hangs up, what was stored must still be applied.
         await asyncio.shield(self._issuer.take_back(receipt))
         return Nothing()
 
-    async def _page(self, question: AskPage) -> Answer:
-        name = question.name
+    async def _page(self, query: AskPage) -> Answer:
+        name = query.name
         if not is_valid_name(project_of(name)) or name != normalize(name):
             return Nothing()
         # A member whose rules are a moment behind must not take one kind of page for the other.
         if self._core.index.is_private(name):
-            return Nothing() if question.index else await self._own_page(question)
-        return await self._public_page(question) if question.index else Nothing()
+            return Nothing() if query.index else await self._own_page(query)
+        return await self._public_page(query) if query.index else Nothing()
 
-    async def _own_page(self, question: AskPage) -> Answer:
-        wanted = PageRequest(question.name, Freshness.CONFIRMED, Purpose.INSTALL)
+    async def _own_page(self, query: AskPage) -> Answer:
+        wanted = PageRequest(query.name, Freshness.CONFIRMED, Purpose.INSTALL)
         page = await self._core.pages.rendered.get(await self._core.pages.get(wanted))
         headers = {"content-type": f"{MEDIA_PREFIX}v1+json", "etag": page.etag}
-        if page.etag == question.etag:
+        if page.etag == query.etag:
             return PageAnswer(PageResponse("", 304, headers))
         return PageAnswer(PageResponse("", 200, headers, page.json))
 
-    async def _public_page(self, question: AskPage) -> Answer:
+    async def _public_page(self, query: AskPage) -> Answer:
         """Return upstream's own bytes, so that locks are the same. The member applies the rules."""
-        name = question.name
-        if question.index != self._core.index.upstream.root:
+        name = query.name
+        if query.index != self._core.index.upstream.root:
             return Nothing()
         try:
             page = await asyncio.wait_for(
@@ -200,18 +198,18 @@ class TeamServer:
         except TimeoutError:
             return Nothing()
         stored = await asyncio.to_thread(lambda: page.content.response)
-        if stored is None or stored.url != f"{question.index}{name}/":
+        if stored is None or stored.url != f"{query.index}{name}/":
             return Nothing()
         if stored.has_login or not stored.accepts_json:
             return Nothing()
         headers = stored.headers | (_STALE if page.is_stale else {})
-        if question.etag is not None and question.etag == stored.headers.get("etag"):
+        if query.etag is not None and query.etag == stored.headers.get("etag"):
             stored = PageResponse(stored.url, 304, headers)
         # A client certificate or a VPN may protect the index. The member then shares as little.
         has_login = self._core.index.is_restricted()
         return PageAnswer(msgspec.structs.replace(stored, headers=headers, has_login=has_login))
 
 
-def _is_from_earlier_dpip(question: protocol.Question) -> bool:
+def _is_from_earlier_dpip(query: protocol.Query) -> bool:
     """Return whether a member has rules, but a dpip that knows nothing of receipts."""
-    return isinstance(question, protocol.AskRules) and bool(question.known) and not question.stored
+    return isinstance(query, protocol.AskRules) and bool(query.known) and not query.stored

@@ -23,7 +23,7 @@ from dpip.features.team import protocol, recovery
 from dpip.features.team.client import TeamClient
 from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import SAVE_INTERVAL, Members
-from dpip.features.team.membership import Membership, adopt_rules_of_keeper
+from dpip.features.team.membership import Membership, adopt_rules_of_primary
 from dpip.features.team.overview import (
     Member,
     TeamOverview,
@@ -131,14 +131,14 @@ class TeamService(Service, Explainer):
         self.routes = [
             Route(protocol.PATH, POST, Access.OWN_LOGIN, self._endpoint, refuses_logins=True)
         ]
-        self.questions: Operations = {
+        self.queries: Operations = {
             "team": self.status,
             "who_has": self.who_has,
             "members": self.about_members,
             "team_attention": self._attention,
             "team_overview": self.current_overview,
         }
-        self.changes: Operations = {
+        self.commands: Operations = {
             **core.changes.operation(recovery.resume_team),
             **core.changes.operation(log_joining),
             **core.changes.operation(leave_team),
@@ -166,14 +166,14 @@ class TeamService(Service, Explainer):
         """Apply the rules that another machine of a shared home has got from the team."""
         settings = self._core.settings
         may_have_left = not settings.team and self._guard.policy.team_serial
-        if not (self._core.stored.home.is_guest or may_have_left):
+        if not (self._core.stored.home.is_secondary or may_have_left):
             return
         # They may be those of a team that the home has left since.
         invitation = Invitation.parse(settings.team) if settings.team else None
         teams = Teams(self._core.stored.state)
         await asyncio.to_thread(teams.choose, invitation.key if invitation else "")
         if invitation is not None:
-            await asyncio.to_thread(adopt_rules_of_keeper, teams, invitation)
+            await asyncio.to_thread(adopt_rules_of_primary, teams, invitation)
         await self._apply_rules()
         if self.membership is not None:
             await self.membership.reload()
@@ -214,8 +214,8 @@ class TeamService(Service, Explainer):
     async def listed_members(self) -> list[Member]:
         """Return the machines that have asked this node for the rules."""
         contacts = self.members.contacts()
-        # A guest has a copy of the keeper's list, but not the serial to compare it with.
-        if not contacts or self._core.stored.home.is_guest:
+        # A secondary has a copy of the primary's list, but not the serial to compare it with.
+        if not contacts or self._core.stored.home.is_secondary:
             return []
         tokens = await asyncio.to_thread(PrivatePackages(self._core.stored.state).tokens)
         now = format_time(datetime.now(UTC))

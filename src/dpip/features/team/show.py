@@ -47,8 +47,8 @@ def run(args: argparse.Namespace) -> int:
     if args.action == "resume":
         _resume(loaded, as_json=args.json)
         return 0
-    if Home(loaded.home).is_guest and control.serves_others(loaded.home):
-        Home(loaded.home).require_keeper("the list of members")
+    if Home(loaded.home).is_secondary and control.serves_others(loaded.home):
+        Home(loaded.home).require_primary("the list of members")
     answer = Admin(loaded.home, control.ensure_running(loaded)).get("team_overview")
     if args.json:
         print_result(answer, as_json=True)
@@ -86,7 +86,7 @@ def _resume(loaded: settings.Settings, *, as_json: bool) -> None:
     if recovery is None:
         lines = ["Nothing has changed: this node is not waiting after a restore"]
     else:
-        Home(home).require_keeper("this change")
+        Home(home).require_primary("this change")
         # Before the wait ends, so that no member gets rules without the cooldown.
         if recovery.lost_cooldown > parse_duration(loaded.cooldown):
             before = config.change(home, "cooldown", f"{recovery.lost_cooldown:.0f}s")

@@ -68,7 +68,7 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
 def team_facts(admin: Admin) -> dict[str, Any]:
     """Ask a node about its team, for `dpip status`. `team` and `members` may be None."""
     facts = {"team": admin.get("team"), "members": admin.get("members")}
-    # A node that still runs an earlier dpip does not know this question.
+    # A node that still runs an earlier dpip does not know this query.
     with contextlib.suppress(DpipError):
         facts |= admin.get("team_attention")
     if facts.get("recovery") and facts["recovery"]["is_waiting"]:

@@ -117,7 +117,7 @@ class WebPages:
             case ["network"]:
                 view = await views.network(visitor)
             case ["members"]:
-                # Members post their questions to /team/.
+                # Members post their queries to /team/.
                 view = await views.team(visitor)
             case ["mirror"]:
                 view = await views.mirror(visitor)

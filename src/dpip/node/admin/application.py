@@ -33,17 +33,17 @@ MAX_REQUEST = 2**26
 
 
 async def answer_admin(
-    questions: Operations, changes: Operations, request: Request, name: str
+    queries: Operations, commands: Operations, request: Request, name: str
 ) -> Response:
-    """Run one of `questions` for GET, or of `changes` for POST.
+    """Run one of `queries` for GET, or of `commands` for POST.
 
     An operation gets the address of the caller if it has the parameter `client`. Its error is its
     result: the command gets all of it, with the exit code. Raises FileNotFound and
     MethodNotAllowed.
     """
-    if (operation := changes.get(name) or questions.get(name)) is None:
+    if (operation := commands.get(name) or queries.get(name)) is None:
         raise nothing_at(request)
-    require_method(request, POST if name in changes else GET)
+    require_method(request, POST if name in commands else GET)
     try:
         running = operation(**await _arguments(operation, request))
         if isinstance(running, AsyncGenerator):

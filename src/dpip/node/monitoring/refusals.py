@@ -151,7 +151,7 @@ class Refusals:
     async def latest(self, since: str, client: str) -> dict[str, object]:
         """Return the most likely `refusal` or None, and the number of `requests` since a time.
 
-        It is in seconds since the epoch: an age would be wrong by the delay of the question.
+        It is in seconds since the epoch: an age would be wrong by the delay of the query.
         """
         age = time.time() - float(since)
         requests = self._recent.since(time.perf_counter() - age, client)

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import StandInFiles
+    from dpip.node.index import FallbackFiles
     from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
 
@@ -65,7 +65,7 @@ class HostRequest:
     """The host and the path of a page or a file. Empty for the JSON API: its links are absolute."""
     is_owner: bool
     is_reader: bool
-    stand_in: StandInFiles | None = None
+    fallback: FallbackFiles | None = None
     """The only files that the host has, if snapshots answer for it."""
 
     @cached_property
@@ -89,7 +89,7 @@ class HostRequest:
     @property
     def may_ask_host(self) -> bool:
         """Whether a proxy has sent the request, and can ask the host itself."""
-        return self.context is not None and self.stand_in is None
+        return self.context is not None and self.fallback is None
 
     @property
     def agent(self) -> str:

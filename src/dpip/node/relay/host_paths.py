@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from dpip.node.access.policy import View
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.default_indexes import DefaultIndexes
-    from dpip.node.index import Index, StandInFiles
+    from dpip.node.index import FallbackFiles, Index
     from dpip.node.relay.host_links import Links
     from dpip.node.rules import ReleaseRules
     from dpip.simple.codecs import RenderedPage
@@ -100,11 +100,11 @@ class HostPaths:
         self._json = JsonResponses(view.pages, self._metadata)
 
     async def answer(
-        self, http: Request, location: str, stand_in: StandInFiles | None = None
+        self, http: Request, location: str, fallback: FallbackFiles | None = None
     ) -> Response:
         """Return what a host has at a location, such as "host/simple/flask/".
 
-        With a `stand_in`, snapshots answer for the host: it then has only their files. Raises
+        With a `fallback`, snapshots answer for the host: it then has only their files. Raises
         NotForPackages to leave a request to the host.
         """
         if http.get(CROSS_SITE):
@@ -118,7 +118,7 @@ class HostPaths:
         if (written := self._defaults.project_in(location)) is not None:
             if (redirect := redirect_to_normalized(http, written)) is not None:
                 return redirect
-            request, name = self.request(http, location, stand_in), written.removesuffix("/")
+            request, name = self.request(http, location, fallback), written.removesuffix("/")
             pages = self._pages
             if self.has_uploads_for(http, location, name):
                 # For `six==1.0` with hashes, uv would choose 1.0+acme1 and then refuse its hash.
@@ -130,17 +130,17 @@ class HostPaths:
         if in_api := JSON_API.fullmatch(location):
             version = in_api["version"] or ""
             page = await self._json.read(http, in_api["name"], version)
-            links = await self._links_of(self.request(http, "", stand_in), page)
+            links = await self._links_of(self.request(http, "", fallback), page)
             return with_notes(await self._json.respond(http, page, links.urls, version), page)
-        key = await self.key_of(self.request(http, location, stand_in))
+        key = await self.key_of(self.request(http, location, fallback))
         return await self.serve_file(http, key, location.rpartition("/")[2])
 
     def request(
-        self, http: Request, location: str, stand_in: StandInFiles | None = None
+        self, http: Request, location: str, fallback: FallbackFiles | None = None
     ) -> HostRequest:
         """Return a request with what its caller may see."""
         is_owner = has_token(self._owner, http)
-        return HostRequest(http, location, is_owner, self.is_reader, stand_in)
+        return HostRequest(http, location, is_owner, self.is_reader, fallback)
 
     def location_of_page(self, name: str) -> str:
         """Return where upstream has the page of a project."""
@@ -152,9 +152,9 @@ class HostPaths:
 
     async def respond(self, request: HostRequest, page: Page) -> Response:
         """Return a page with the links that the caller needs."""
-        http, location, stand_in = request.http, request.location, request.stand_in
-        if stand_in is not None:
-            page = page.filtered(lambda project: _with_only(project, stand_in), stand_in)
+        http, location, fallback = request.http, request.location, request.fallback
+        if fallback is not None:
+            page = page.filtered(lambda project: _with_only(project, fallback), fallback)
         links = await self._links_of(request, page)
         rendered = await asyncio.to_thread(self._render, request, page, links)
         # The proxy would tell the user of an outage. `with_notes` says what has happened instead.
@@ -239,8 +239,8 @@ class HostPaths:
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
         named = self._catalog.files_named(name, filename, listed=self._index.is_private(name))
-        if request.stand_in is not None:
-            named = [one for one in named if (one.filename, one.sha256) in request.stand_in]
+        if request.fallback is not None:
+            named = [one for one in named if (one.filename, one.sha256) in request.fallback]
         if FOLLOWED_FILES in location:
             return next((one for one in named if f"{FOLLOWED_FILES}{one.key}/" in location), None)
         if self._index.has_snapshots():
@@ -296,5 +296,5 @@ class HostPaths:
         return links
 
 
-def _with_only(project: Project, files: StandInFiles) -> Project:
+def _with_only(project: Project, files: FallbackFiles) -> Project:
     return with_files(project, (f for f in project.files if (f.filename, f.sha256) in files))

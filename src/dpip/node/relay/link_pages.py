@@ -32,7 +32,7 @@ from dpip.store.catalog.url_contents import (
 
 if TYPE_CHECKING:
     from dpip.cache.pages.writes import PageWrites
-    from dpip.node.index import StandInFiles
+    from dpip.node.index import FallbackFiles
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.node.rules import ReleaseRules
     from dpip.simple.page import Page, PageRequest, PageResponse
@@ -141,7 +141,7 @@ def is_storable(response: PageResponse) -> bool:
     return "?" not in response.headers.get("location", "")
 
 
-def page_of_snapshots(files: StandInFiles) -> Response:
+def page_of_snapshots(files: FallbackFiles) -> Response:
     """Return a page of `--find-links` with the files of snapshots, as if they were beside it."""
     links = (
         File(filename, quote(filename), {"sha256": sha256} if sha256 else {})

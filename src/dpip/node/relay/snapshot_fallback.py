@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from starlette.responses import Response
 
-    from dpip.node.index import StandInFiles, UpstreamLayer
+    from dpip.node.index import FallbackFiles, UpstreamLayer
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.tool_request import ToolRequest
@@ -66,21 +66,23 @@ class SnapshotFallback:
             return False
         return await self.connections.health(request).accepts_connections()
 
-    async def _files_of(self, name: str) -> StandInFiles:
-        files: StandInFiles = frozenset()
+    async def _files_of(self, name: str) -> FallbackFiles:
+        files: FallbackFiles = frozenset()
         for layer in self.layers:
             # A page of --find-links may list any project.
-            for each in await layer.stand_in_names() if name == LINKS else [name]:
-                files |= await layer.stand_in_files(each)
+            for each in await layer.fallback_names() if name == LINKS else [name]:
+                files |= await layer.fallback_files(each)
         return files
 
-    async def _without_displacing(self, request: ToolRequest, files: StandInFiles) -> StandInFiles:
+    async def _without_displacing(
+        self, request: ToolRequest, files: FallbackFiles
+    ) -> FallbackFiles:
         """Return those files of snapshots that their project's page offers without a warning.
 
         Tools choose among the files of `--find-links` and of their index together.
         """
 
-        async def offered(name: str) -> StandInFiles:
+        async def offered(name: str) -> FallbackFiles:
             try:
                 page = await self.pages.get(page_request(request.http, name))
             except DpipError:

@@ -581,7 +581,7 @@ class Catalog:
 
         def write(connection: sqlite3.Connection) -> None:
             connection.execute("UPDATE archives SET cid=? WHERE sha256=?", (cid, sha256))
-            # The news about a file has its CID.
+            # The event about a file has its CID.
             _note_change_of_archive(connection, sha256)
 
         return self._writer.submit(write)

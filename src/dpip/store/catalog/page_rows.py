@@ -145,7 +145,7 @@ def write_page(
 def restore_page(
     connection: sqlite3.Connection, index_url: str, record: PageRecord, value: bytes
 ) -> None:
-    """Add a page of an earlier catalog. That is no change, so it has no tombstones and no news."""
+    """Add a page of an earlier catalog. That is no change, so it has no tombstones or events."""
     page = index_url, record.name
     if project := project_in(value, record.name):
         rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]

@@ -24,13 +24,13 @@ from dpip.client import changes
 from dpip.features.guard.rules import (
     MAX_REASON,
     Action,
-    Ruling,
+    RuleEntry,
     Subject,
     issuer_name,
     moment,
     short_line,
 )
-from dpip.features.guard.store import RulingLog, add_ruling
+from dpip.features.guard.store import RuleLog, add_ruling
 from dpip.home import Home
 from dpip.ipc.admin import Admin
 from dpip.store import restores
@@ -48,30 +48,30 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options of the command that the parser is for."""
     add = parser.add_argument
     if parser.prog.endswith(" allow"):
-        parser.set_defaults(ruling=Action.ALLOW)
+        parser.set_defaults(rule_action=Action.ALLOW)
         add("subjects", metavar="NAME==VERSION", nargs=1, help="The release")
         text = "How long the exception lasts, such as 12h (default: 3d); 0 ends it"
         add("--for", dest="duration", metavar="DURATION", default="3d", help=text)
         add("--why", metavar="TEXT", required=True, help=WHY_HELP)
     else:
-        parser.set_defaults(ruling=Action.BLOCK)
+        parser.set_defaults(rule_action=Action.BLOCK)
         add("subjects", metavar="PACKAGE", nargs="+", help=PACKAGE_HELP)
         add("--why", metavar="TEXT", default="", help=f"{WHY_HELP}; required, except with --undo")
         text = "Lift a block that was made in this home"
-        add("--undo", dest="ruling", action="store_const", const=Action.UNBLOCK, help=text)
+        add("--undo", dest="rule_action", action="store_const", const=Action.UNBLOCK, help=text)
     add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:
-    """Make a ruling about each subject, after checking all of them. Raises UsageError."""
+    """Add a rule entry about each subject, after checking all of them. Raises UsageError."""
     home = settings.load().home
-    rulings = [_ruling(args.ruling, text, args, home) for text in args.subjects]
-    lines = [line for ruling in rulings for line in _add(ruling, home)]
-    print_result(msgspec.to_builtins(rulings), *lines, as_json=args.json, is_prose=True)
+    rule_entries = [_rule_entry(args.rule_action, text, args, home) for text in args.subjects]
+    lines = [line for entry in rule_entries for line in _add(entry, home)]
+    print_result(msgspec.to_builtins(rule_entries), *lines, as_json=args.json, is_prose=True)
     return 0
 
 
-def _ruling(action: Action, text: str, args: argparse.Namespace, home: Path) -> Ruling:
+def _rule_entry(action: Action, text: str, args: argparse.Namespace, home: Path) -> RuleEntry:
     subject, now = Subject.parse(text), time.time()
     if action is not Action.UNBLOCK:
         _check_spelling(text.strip(), subject)
@@ -87,7 +87,7 @@ def _ruling(action: Action, text: str, args: argparse.Namespace, home: Path) -> 
         until = now + parse_duration(args.duration)
     if action is Action.UNBLOCK:
         _check_blocked(subject, home)
-    return Ruling(action, subject, why, changes.user_name(), now, until)
+    return RuleEntry(action, subject, why, changes.user_name(), now, until)
 
 
 def _check_blocked(subject: Subject, home: Path) -> None:
@@ -102,9 +102,9 @@ def _check_blocked(subject: Subject, home: Path) -> None:
     raise UsageError(f"this home has not blocked {subject}", hint=hint)
 
 
-def _add(ruling: Ruling, home: Path) -> list[str]:
-    action, subject, until = ruling.action, ruling.subject, ruling.until
-    changes.change(home, add_ruling, ruling=msgspec.to_builtins(ruling))
+def _add(entry: RuleEntry, home: Path) -> list[str]:
+    action, subject, until = entry.action, entry.subject, entry.until
+    changes.change(home, add_ruling, ruling=msgspec.to_builtins(entry))
     lines = [f"{action.capitalize()}ed {subject}" + (f" until {moment(until)}" if until else "")]
     if action is not Action.ALLOW:
         with Databases(home) as databases:
@@ -144,9 +144,9 @@ def _is_known(name: str, home: Path) -> bool:
     return False
 
 
-def _blocks(home: Path) -> list[Ruling]:
+def _blocks(home: Path) -> list[RuleEntry]:
     with Databases(home) as databases:
-        return [each for each in RulingLog(databases.state).latest() if each.action is Action.BLOCK]
+        return [each for each in RuleLog(databases.state).latest() if each.action is Action.BLOCK]
 
 
 def _check_spelling(text: str, subject: Subject) -> None:

@@ -98,7 +98,7 @@ def is_due(have: FollowedProject, serial: int | None, *, recheck_before: float) 
 
 
 @dataclass(frozen=True, slots=True)
-class PageVerdict:
+class PageDecision:
     """Whether to `accept` a page; `problem` is the reason to request it again, if any."""
 
     accept: bool
@@ -107,18 +107,18 @@ class PageVerdict:
 
 def judge_page(
     before: PageSummary | None, answer: PageSummary, target: int | None, failures: int
-) -> PageVerdict:
+) -> PageDecision:
     """Compare a page with the stored one and with the serial in the project list."""
     if before is not None and _is_older(before.serial, answer.serial):
-        return PageVerdict(accept=False, problem="upstream's page is older than the stored one")
+        return PageDecision(accept=False, problem="upstream's page is older than the stored one")
     blank = answer.empty and before is not None and not before.empty
     if blank and answer.serial is None and failures + 1 < MIN_CONFIRMATIONS:
-        return PageVerdict(
+        return PageDecision(
             accept=False, problem="upstream's page lists no files, and has no serial"
         )
     if _is_older(target, answer.serial):
-        return PageVerdict(accept=not blank, problem="upstream's page is older than its list says")
-    return PageVerdict(accept=True)
+        return PageDecision(accept=not blank, problem="upstream's page is older than its list says")
+    return PageDecision(accept=True)
 
 
 def retry_delay(failures: int) -> float:

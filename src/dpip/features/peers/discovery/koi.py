@@ -7,8 +7,8 @@ import contextlib
 import random
 from typing import TYPE_CHECKING
 
-from dpip.features.peers.news.rids import IpnsName
-from dpip.features.peers.news.trust import key_hashes
+from dpip.features.peers.events.rids import IpnsName
+from dpip.features.peers.events.trust import key_hashes
 from dpip.features.peers.peer import PeerLocation
 from koinode import KoiError
 from koinode.errors import ForbiddenAddress

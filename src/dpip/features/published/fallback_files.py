@@ -1,4 +1,4 @@
-"""Snapshots stand in for a host that cannot be reached.
+"""Snapshots are the fallback for a host that cannot be reached.
 
 A lock file names the index of the machine on which it was made, and behind an air gap that index
 does not exist. Whoever uses a snapshot has chosen exactly its files, so they may be served for any
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.published.subscribed import PublishedIndex
-    from dpip.node.index import StandInFiles
+    from dpip.node.index import FallbackFiles
     from dpip.simple.model import Project
 
 
-async def stand_in_files(
+async def fallback_files(
     indexes: Sequence[PublishedIndex], source: str, uploads: PageFetcher, name: str
-) -> StandInFiles:
+) -> FallbackFiles:
     """Return the files that snapshots have of a project, whose name has a `source`.
 
     The private packages of a snapshot are among the uploads, so these count, too.
@@ -43,7 +43,7 @@ async def stand_in_files(
     return frozenset((f.filename, f.sha256) for page in pages if page for f in page.files)
 
 
-async def stand_in_names(indexes: Sequence[PublishedIndex], uploads: PageFetcher) -> set[str]:
+async def fallback_names(indexes: Sequence[PublishedIndex], uploads: PageFetcher) -> set[str]:
     """Return the projects of all snapshots, and the private ones if there is any snapshot."""
     names: set[str] = set()
     for followed in indexes:

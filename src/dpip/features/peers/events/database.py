@@ -1,6 +1,6 @@
-"""Database of the peer network: the progress of importing and publishing news.
+"""Database of the peer network: the progress of importing and publishing events.
 
-A project is marked as pending before its news leaves the queue of the KOI node, and unmarked after
+A project is marked as pending before its events leave the queue of the KOI node, and unmarked after
 the catalog has the page. So an interrupted import is repeated.
 """
 
@@ -61,17 +61,17 @@ class PeerDatabase:
         self._run("REPLACE INTO meta VALUES (?,?)", f"recorded {key}", value)
 
     def add_pending(self, name: str) -> None:
-        """Mark a project as having news to import."""
+        """Mark a project as having events to import."""
         self._run(
             "INSERT INTO pending VALUES (?,1) ON CONFLICT (name) DO UPDATE SET stamp=stamp+1", name
         )
 
     def pending(self) -> list[tuple[str, int]]:
-        """Return (name, stamp) of projects with news; each news increases the stamp."""
+        """Return (name, stamp) of projects with events; each event increases the stamp."""
         return self._run("SELECT name, stamp FROM pending ORDER BY name LIMIT 500")
 
     def remove_pending(self, name: str, stamp: int) -> None:
-        """Unmark a project, unless there was more news since `stamp`."""
+        """Unmark a project, unless there were more events since `stamp`."""
         self._run("DELETE FROM pending WHERE name=? AND stamp=?", name, stamp)
 
     def sender(self, name: str) -> str:

@@ -1,7 +1,7 @@
-"""Import trusted news into the catalog, and request pages again that may be outdated.
+"""Import trusted events into the catalog, and request pages again that may be outdated.
 
 The handlers of the KOI node run on its own thread and only mark a project. The import runs in the
-event loop and reads the news from the KOI cache, so it can be repeated.
+event loop and reads the events from the KOI cache, so it can be repeated.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ import contextlib
 import logging
 from typing import TYPE_CHECKING
 
-from dpip.features.peers.news import records
-from dpip.features.peers.news.publisher import page_cid
-from dpip.features.peers.news.records import is_newer, page_of
+from dpip.features.peers.events import records
+from dpip.features.peers.events.publisher import page_cid
+from dpip.features.peers.events.records import is_newer, page_of
 from dpip.simple.client import Fetched
 from dpip.simple.model import keep_yanked
 from dpip.simple.page import Validators
@@ -23,9 +23,9 @@ from dpip.store.catalog.senders import PEER_SENDER, joint_sender
 
 if TYPE_CHECKING:
     from dpip.cache.pages.cache import PageCache
-    from dpip.features.peers.news.database import PeerDatabase
-    from dpip.features.peers.news.records import ProjectClaim
-    from dpip.features.peers.news.trust import Trust
+    from dpip.features.peers.events.database import PeerDatabase
+    from dpip.features.peers.events.records import ProjectClaim
+    from dpip.features.peers.events.trust import Trust
     from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
@@ -37,8 +37,8 @@ RECHECK_INTERVAL = 2.0
 MAX_RECHECKS = 10_000
 
 
-class NewsImporter:
-    """Imports news of projects from the default source, as far as `trust` allows."""
+class EventImporter:
+    """Imports events about projects from the default source, as far as `trust` allows."""
 
     def __init__(
         self,
@@ -62,8 +62,8 @@ class NewsImporter:
         self.untrusted: dict[str, KoiNetNode] = {}
         """The last projects that untrusted peers have reported, each with its last peer."""
 
-    def add_news(self, name: str, sender: KoiNetNode | None) -> None:
-        """Mark a project as having news, durably. Thread-safe."""
+    def add_event(self, name: str, sender: KoiNetNode | None) -> None:
+        """Mark a project as having events, durably. Thread-safe."""
         if sender is not None:
             self._database.set_sender(name, sender.id)
         self._database.add_pending(name)
@@ -84,7 +84,7 @@ class NewsImporter:
             self._work.set()
 
     async def run(self) -> None:
-        """Import news until cancelled."""
+        """Import events until cancelled."""
         self._work.set()
         while True:
             with contextlib.suppress(TimeoutError):
@@ -94,14 +94,14 @@ class NewsImporter:
             await self.step()
 
     async def step(self) -> None:
-        """Import all pending news, and expire pages that may be outdated."""
+        """Import all pending events, and expire pages that may be outdated."""
         self._work.clear()
         while pending := self._database.pending():
             for name, stamp in pending:
                 try:
                     await self._import(name)
                 except UpstreamUnavailable as error:
-                    log.warning("cannot import news of %s: %s", name, error.message)
+                    log.warning("cannot import events about %s: %s", name, error.message)
                 self._database.remove_pending(name, stamp)
         await self._expire_all()
 
@@ -132,26 +132,26 @@ class NewsImporter:
             await self._pages.mark_absent(name, until, peer and PEER_SENDER + peer)
 
     async def _import_yanks(self, claim: ProjectClaim, record: PageRecord) -> None:
-        """Yank the files that are yanked in older news with the serial of the stored page.
+        """Yank the files that are yanked in older events with the serial of the stored page.
 
         The page may have been confirmed by a cache that does not know of the yank yet.
         """
-        news = page_of(claim, records.files(self._cache, record.name))
+        announced = page_of(claim, records.files(self._cache, record.name))
         stored = self._catalog.project(record.name)
-        if news is None or stored is None:
+        if announced is None or stored is None:
             return
-        project = keep_yanked(stored, news)
+        project = keep_yanked(stored, announced)
         if project != stored:
             await self._store(project, record.confirmed_at, based_on=record.sender)
 
     async def _store(self, project: Project, at: float, *, based_on: str = "") -> None:
-        """Store news. `based_on` is the sender of a page to which the peer has only added."""
+        """Store a peer's page. `based_on` is the sender of a page that it has only added to."""
         name, peer = project.name, self._database.sender(project.name)
-        # The KOI cache still has the news of a peer that is no longer trusted.
+        # The KOI cache still has the events from a peer that is no longer trusted.
         if not self._trust.still_trusts(peer):
             return
         fetched = Fetched(project, Validators(sender=joint_sender(PEER_SENDER + peer, based_on)))
-        await self._pages.store_news(name, fetched, at)
+        await self._pages.store_from_peer(name, fetched, at)
         log.info("imported %s from a peer: %d files", name, len(project.files))
 
     async def _expire_all(self) -> None:

@@ -1,12 +1,12 @@
-"""KOI-net handlers for package news: trust, validation and recipients."""
+"""KOI-net handlers for package events: trust, validation and recipients."""
 
 from __future__ import annotations
 
 import logging
 from typing import TYPE_CHECKING
 
-from dpip.features.peers.news.records import BadClaim, read_file, read_project
-from dpip.features.peers.news.rids import (
+from dpip.features.peers.events.records import BadClaim, read_file, read_project
+from dpip.features.peers.events.rids import (
     KINDS,
     IpnsName,
     PrivateRelease,
@@ -14,7 +14,7 @@ from dpip.features.peers.news.rids import (
     PypiProject,
     project_of,
 )
-from dpip.features.peers.news.trust import Verdict
+from dpip.features.peers.events.trust import TrustDecision
 from dpip.ipfs.errors import IpfsError
 from koinode import (
     STOP_CHAIN,
@@ -32,8 +32,8 @@ from koinode.protocol.node import NodeType
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.features.peers.news.index_heads import IndexHeads
-    from dpip.features.peers.news.trust import Trust
+    from dpip.features.peers.events.index_heads import IndexHeads
+    from dpip.features.peers.events.trust import Trust
     from koinode.processor.handler import StopChain
     from koinode.processor.interface import ProcessorInterface
 
@@ -42,11 +42,11 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
-class NewsHandlers:
-    """Handles news from peers.
+class EventHandlers:
+    """Handles events from peers.
 
-    `on_news` is called with a project's name when its news is stored, and with the sender if the
-    news describes the whole project. `on_hint` is called with the name, the page's CID (None:
+    `on_event` is called with a project's name when its event is stored, and with the sender if the
+    event describes the whole project. `on_hint` is called with the name, the page's CID (None:
     deleted) and the sender if an untrusted peer has another version. Both are called on the KOI
     node's processing thread.
     """
@@ -56,12 +56,12 @@ class NewsHandlers:
         trust: Trust,
         heads: IndexHeads,
         *,
-        on_news: Callable[[str, KoiNetNode | None], None],
+        on_event: Callable[[str, KoiNetNode | None], None],
         on_hint: Callable[[str, str | None, KoiNetNode | None], None],
     ) -> None:
         self._trust = trust
         self._heads = heads
-        self._on_news = on_news
+        self._on_event = on_event
         self._on_hint = on_hint
 
     @property
@@ -77,17 +77,17 @@ class NewsHandlers:
                 [*KINDS, PrivateRelease, KoiNetNode, KoiNetEdge],
             ),
             KnowledgeHandler(self.keep_block_local, HandlerType.Network, [KoiNetNode], internal),
-            KnowledgeHandler(self.store_news, HandlerType.Final, KINDS, external),
+            KnowledgeHandler(self.store_event, HandlerType.Final, KINDS, external),
             KnowledgeHandler(self.catch_up, HandlerType.Final, [KoiNetEdge], external),
         ]
 
     def filter_untrusted(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:
-        """Stop news of untrusted nodes; it only causes a new request to upstream."""
+        """Stop events from untrusted nodes; they only cause a new request to upstream."""
         del processor
         match self._trust.judge(kobj.rid, kobj.sender):
-            case Verdict.CLAIM:
+            case TrustDecision.CLAIM:
                 return None
-            case Verdict.HINT:
+            case TrustDecision.HINT:
                 self._pass_hint(kobj)
         return STOP_CHAIN
 
@@ -102,7 +102,7 @@ class NewsHandlers:
         self._on_hint(kobj.rid.name, page, kobj.sender)
 
     def validate(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:
-        """Stop malformed news."""
+        """Stop malformed events."""
         if kobj.normalized_event_type != EventType.FORGET:
             try:
                 self._validate(processor, kobj)
@@ -123,8 +123,8 @@ class NewsHandlers:
         elif isinstance(rid, IpnsName):
             self._heads.check(rid, contents, processor.cache)
 
-    def store_news(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:
-        """Mark the project for import. If this is interrupted, the news is handled again."""
+    def store_event(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:
+        """Mark the project for import. If this is interrupted, the event is handled again."""
         del processor
         if isinstance(kobj.rid, IpnsName):
             self._heads.store(kobj.rid, kobj.contents or {})
@@ -132,13 +132,13 @@ class NewsHandlers:
         name = project_of(kobj.rid)
         if name is not None:
             # The record of a project has a digest of its files, so its sender answers for all.
-            self._on_news(name, kobj.sender if isinstance(kobj.rid, PypiProject) else None)
+            self._on_event(name, kobj.sender if isinstance(kobj.rid, PypiProject) else None)
         return None
 
     def catch_up(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:
-        """Request a provider's news again once it has approved our subscription.
+        """Request a provider's events again once it has approved our subscription.
 
-        Otherwise news between the first request and the approval would be missed.
+        Otherwise events between the first request and the approval would be missed.
         """
         if not isinstance(kobj.rid, KoiNetEdge):
             return None
@@ -161,7 +161,7 @@ class NewsHandlers:
         return kobj
 
     def limit_recipients(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:
-        """Remove recipients that may not read the news, or that get it from its sender directly."""
+        """Remove recipients that may not read the event, or get it from its sender directly."""
         is_hidden, graph = self._trust.is_hidden(str(kobj.rid)), processor.network.graph
         for node in list(kobj.network_targets):
             has_it = kobj.sender is not None and graph.delivers(kobj.sender, node, type(kobj.rid))

@@ -1,4 +1,4 @@
-"""News about heads of published indexes: `orn:ipns.name:<k51…>`.
+"""Events about heads of published indexes: `orn:ipns.name:<k51…>`.
 
 A record is signed by the key in its name, so any node may send it. It is accepted if it is valid,
 not expired, and better than the stored one by IPNS rules: higher sequence, then later expiry. The
@@ -12,8 +12,8 @@ import contextlib
 import logging
 from typing import TYPE_CHECKING, Any
 
-from dpip.features.peers.news.records import BadClaim
-from dpip.features.peers.news.rids import IpnsName
+from dpip.features.peers.events.records import BadClaim
+from dpip.features.peers.events.rids import IpnsName
 from dpip.ipfs import ipns
 from dpip.ipfs.errors import IpfsError, NotFound
 from dpip.ipfs.ipns import parse_name
@@ -86,8 +86,8 @@ class IndexHeads:
             self._put(parse_name(rid.reference), read_head(rid, contents))
 
     def new_heads(self, cache: BundleCache) -> list[KnowledgeObject]:
-        """Return news of heads that were published here or found outside the network."""
-        news = []
+        """Return events about heads that were published here or found outside the network."""
+        events = []
         for name in self._names():
             rid, current = IpnsName(name.encode("k")), None
             stored = _stored_record(rid, cache)
@@ -98,8 +98,10 @@ class IndexHeads:
             if best != current:
                 self._put(name, best)
             if best != stored:
-                news.append(KnowledgeObject.from_bundle(Bundle.generate(rid, head_contents(best))))
-        return news
+                events.append(
+                    KnowledgeObject.from_bundle(Bundle.generate(rid, head_contents(best)))
+                )
+        return events
 
     def _put(self, name: CID, record: ipns.Record) -> None:
         # It may have expired since it was received.

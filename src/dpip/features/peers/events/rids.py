@@ -1,8 +1,8 @@
-"""RID types of package news.
+"""RID types of package events.
 
 `orn:pypi.project:<name>`, `orn:pypi.file:<name>/<filename>` and `orn:ipns.name:<k51…>`. Names must
-be normalized (PEP 503), so that a project has only one RID. For verdicts see
-`features/guard/news.py`.
+be normalized (PEP 503), so that a project has only one RID. For signed rules see
+`features/guard/events.py`.
 """
 
 from __future__ import annotations
@@ -75,29 +75,29 @@ class IpnsName(ORN):
         super().__init__(name)
 
 
-class PypiVerdict(ORN):
+class PypiSignedRule(ORN):
     """A block, or its end: `orn:pypi.verdict:<key hash>/<public or private>/<subject>`.
 
     Private ones are about the issuer's own projects, and only its readers see them. Another dpip
     node neither applies them nor passes them on.
     """
 
-    namespace: ClassVar[str | None] = "pypi.verdict"
+    namespace: ClassVar[str | None] = "pypi.verdict"  # the wire format keeps the earlier name
 
     def __init__(self, issuer: str, subject: str, *, is_private: bool = False) -> None:
         super().__init__(f"{issuer}/{'private' if is_private else 'public'}/{subject}")
         self.issuer, self.is_private = issuer, is_private
 
     @classmethod
-    def from_reference(cls, reference: str) -> PypiVerdict:
+    def from_reference(cls, reference: str) -> PypiSignedRule:
         """Parse `<key hash>/<public or private>/<subject>`."""
         issuer, audience, subject = reference.split("/")
         if audience not in {"public", "private"}:
-            raise ValueError("a verdict is either public or private")
+            raise ValueError("a signed rule is either public or private")
         return cls(issuer, subject, is_private=audience == "private")
 
 
-KINDS: tuple[RIDType, ...] = (PypiProject, PypiFile, IpnsName, PypiVerdict)
+KINDS: tuple[RIDType, ...] = (PypiProject, PypiFile, IpnsName, PypiSignedRule)
 """The RID types that dpip nodes publish and subscribe to."""
 
 

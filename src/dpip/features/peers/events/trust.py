@@ -1,8 +1,8 @@
-"""Trust rules for news from peers. Pure.
+"""Trust rules for events from peers. Pure.
 
 Only the upstream index, and the nodes and index keys that the operator has listed, are trusted to
-describe a project. News of other nodes changes nothing; at most it causes a new request to
-upstream. News about names that are private to this node is ignored.
+describe a project. Events from other nodes change nothing; at most they cause a new request to
+upstream. Events about names that are private to this node are ignored.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
-from dpip.features.peers.news.rids import (
+from dpip.features.peers.events.rids import (
     IpnsName,
     PrivateRelease,
     PypiFile,
     PypiProject,
-    PypiVerdict,
+    PypiSignedRule,
     project_of,
 )
 from koinode import EventType, KoiNetNode
@@ -28,14 +28,14 @@ from koinode.processor.policy import Facts, SourcePolicy
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
 
-    from dpip.features.peers.news.database import PeerDatabase
-    from dpip.features.peers.news.quota import UnlistedNodeQuota
+    from dpip.features.peers.events.database import PeerDatabase
+    from dpip.features.peers.events.quota import UnlistedNodeQuota
     from dpip.store.state import State
     from koinode import RID
 
 
-class Verdict(enum.Enum):
-    """How to treat news from a peer."""
+class TrustDecision(enum.Enum):
+    """How to treat an event from a peer."""
 
     CLAIM = "accept it"
     HINT = "ask upstream again"
@@ -50,13 +50,13 @@ class OwnIndex(Protocol):
         ...
 
     def is_restricted(self) -> bool:
-        """Return whether all packages are for readers only, so that peers get no news of any."""
+        """Return whether all packages are for readers only, so peers get no events about them."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Trust:
-    """Whose news counts, and which news is passed on.
+    """Whose events count, and which events are passed on.
 
     `nodes` are the key hashes of the trusted nodes, and `blocked` nodes are ignored. `is_followed`
     returns whether an IPNS name is published or subscribed here.
@@ -67,24 +67,28 @@ class Trust:
     is_followed: Callable[[str], bool] = field(default=lambda _: False)
     blocked: Container[KoiNetNode] = frozenset()
 
-    def judge(self, rid: RID, sender: KoiNetNode | None) -> Verdict:
-        """Return how to treat news of `rid` from the node that signed it."""
+    def judge(self, rid: RID, sender: KoiNetNode | None) -> TrustDecision:
+        """Return how to treat an event about `rid` from the node that signed it."""
         if isinstance(rid, IpnsName):
             # Records are signed, but only trusted nodes may send those of unknown indexes.
             wanted = self.is_followed(rid.reference) or self.trusts(sender)
-            return Verdict.CLAIM if wanted else Verdict.IGNORE
-        if isinstance(rid, PypiVerdict):
+            return TrustDecision.CLAIM if wanted else TrustDecision.IGNORE
+        if isinstance(rid, PypiSignedRule):
             if rid.is_private:
-                return Verdict.IGNORE
-            # Any peer may pass it on: `features/guard/news.py` checks the signature of its issuer.
+                return TrustDecision.IGNORE
+            # Any peer may pass it on: `features/guard/events.py` checks its issuer's signature.
             issuer = KoiNetNode("issuer", rid.issuer) if rid.issuer in self.nodes else None
-            return Verdict.IGNORE if issuer is None or issuer in self.blocked else Verdict.CLAIM
+            return (
+                TrustDecision.IGNORE
+                if issuer is None or issuer in self.blocked
+                else TrustDecision.CLAIM
+            )
         name = project_of(rid)
         if name is None:
-            return Verdict.IGNORE
+            return TrustDecision.IGNORE
         if self.index.is_private(name):
-            return Verdict.IGNORE
-        return Verdict.CLAIM if self.trusts(sender) else Verdict.HINT
+            return TrustDecision.IGNORE
+        return TrustDecision.CLAIM if self.trusts(sender) else TrustDecision.HINT
 
     def trusts(self, sender: KoiNetNode | None) -> bool:
         """Return whether a node is trusted; unsigned messages never are."""
@@ -95,11 +99,11 @@ class Trust:
         return key_hash in self.nodes and KoiNetNode("peer", key_hash) not in self.blocked
 
     def is_hidden(self, rid: str) -> bool:
-        """Return whether the news with a RID, as text, is only for readers with a token."""
+        """Return whether the event with a RID, as text, is only for readers with a token."""
         if rid.startswith(f"{PrivateRelease.text}:"):
             return True
         if not rid.startswith((f"{PypiProject.text}:", f"{PypiFile.text}:")):
-            return rid.startswith(f"{PypiVerdict.text}:") and "/private/" in rid
+            return rid.startswith(f"{PypiSignedRule.text}:") and "/private/" in rid
         name = rid.split(":", 2)[2].partition("/")[0]
         return self.index.is_restricted() or self.index.is_private(name)
 
@@ -139,8 +143,8 @@ class TrustPolicy:
         if isinstance(kobj.rid, PrivateRelease):
             # Even from a trusted node: our readers would take it for an upload to this one.
             return False
-        if isinstance(kobj.rid, IpnsName | PypiVerdict):
-            wanted = self.trust.judge(kobj.rid, kobj.sender) is Verdict.CLAIM
+        if isinstance(kobj.rid, IpnsName | PypiSignedRule):
+            wanted = self.trust.judge(kobj.rid, kobj.sender) is TrustDecision.CLAIM
             return wanted and kobj.event_type != EventType.FORGET
         if not isinstance(kobj.rid, PypiProject | PypiFile):
             if not self.others.admits(kobj, facts):
@@ -148,7 +152,10 @@ class TrustPolicy:
             if self.quota is None or self.trust.trusts(kobj.sender):
                 return True
             return self.quota.may_store(kobj, facts)
-        if kobj.sender is None or self.trust.judge(kobj.rid, kobj.sender) is not Verdict.CLAIM:
+        if (
+            kobj.sender is None
+            or self.trust.judge(kobj.rid, kobj.sender) is not TrustDecision.CLAIM
+        ):
             return False
         return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
 
@@ -175,8 +182,8 @@ class BlockedNodes:
         self._nodes -= {node.id}
 
 
-# Untrusted news is not stored, and a provider's journal does not send it twice. So after nodes were
-# added to the trusted ones, the cursors are cleared, and all news is requested again once.
+# Untrusted events are not stored, and a provider's journal does not send them twice. So after nodes
+# were added to the trusted ones, the cursors are cleared, and all events are requested again once.
 
 
 KEY = "terms"
@@ -193,11 +200,11 @@ class TrustTerms:
     withheld: frozenset[str]
 
     def widens(self, before: TrustTerms) -> bool:
-        """Return whether news may be trusted now that was not before."""
+        """Return whether some events may be trusted now that were not before."""
         return not (self.trusted <= before.trusted and before.withheld <= self.withheld)
 
     def shows_more(self, before: TrustTerms) -> bool:
-        """Return whether news may be visible now that was hidden before."""
+        """Return whether events may be visible now that were hidden before."""
         return not before.withheld <= self.withheld
 
 

@@ -1,4 +1,4 @@
-"""dpip's way: it chooses, downloads and installs what pip would have, without pip.
+"""The fast path: dpip chooses, downloads and installs what pip would have, without pip.
 
 1. Read what is wanted (`requirements.py`) and what is installed (`distributions.py`).
 2. Have pip build what is given as a path or a URL (`builds.py`).
@@ -34,7 +34,7 @@ from dpip.features.install.bytecode import Compiler
 from dpip.features.install.distributions import installed_in
 from dpip.features.install.environment import python_version
 from dpip.features.install.fetching import PipFetcher, progress
-from dpip.features.install.options import FOR_TAGS, LeftToPip
+from dpip.features.install.options import FOR_TAGS, FallbackToPip
 from dpip.features.install.preparing import PreparedTrees
 from dpip.features.install.requirements import WantedPackages
 from dpip.features.install.staging import commit, staging
@@ -67,7 +67,7 @@ INFO, WARNING, ERROR = 0, -1, -2
 
 
 def run(examined: ExaminedCommand) -> None:
-    """Do the job of a command that `decision.py` has accepted. Raises LeftToPip, CannotWrite."""
+    """Carry out a command that `decision.py` has accepted. Raises FallbackToPip, CannotWrite."""
     began, options = time.monotonic(), examined.options
     is_install = options.command == "install"
     target = Path(examined.python.prefix if is_install else options.get("dest", ".")).expanduser()
@@ -84,14 +84,14 @@ def run(examined: ExaminedCommand) -> None:
     except OSError as error:
         if error.errno in _NO_SPACE:
             raise no_space from None
-        raise LeftToPip(str(error)) from None
+        raise FallbackToPip(str(error)) from None
     except CannotWrite as error:
         # A download has found the disk full.
         raise CannotWrite(error.message, hint=no_space.hint) from None
     except DpipError as error:
-        raise LeftToPip(error.message) from None
+        raise FallbackToPip(error.message) from None
     except _DOUBTS as error:
-        raise LeftToPip(str(error)) from None
+        raise FallbackToPip(str(error)) from None
     for text, level in job.messages:
         if options.verbosity >= level:
             (sys.stdout if level == INFO else sys.stderr).write(f"{text}\n")
@@ -120,7 +120,7 @@ class _Job:
     def download(self, target: Path) -> int:
         """Save the files in a folder; return their number."""
         if self._wanted.direct:
-            raise LeftToPip("a path or a URL is to be downloaded")
+            raise FallbackToPip("a path or a URL is to be downloaded")
         choices, files = self._fetch(have=target)
         commit([self._folder / "files-chosen"], target)
         for file in files.values():
@@ -194,13 +194,13 @@ class _Job:
         return choices, files
 
     def _check_extras(self, choices: Sequence[PipChoice]) -> None:
-        """Raise LeftToPip if an older pip would stumble over the extras in a result."""
+        """Raise FallbackToPip if an older pip would stumble over the extras in a result."""
         if self._pip.release < spelling.FIRST_PIP_TO_NORMALIZE_EXTRAS:
             direct = [given.value for _, given in self._wanted.direct]
             spelling.check_extras([*self._wanted.lines, *direct], choices, self._packages)
         has_both = self._options.get("require-hashes") and any(each.extras for each in choices)
         if has_both and self._pip.release < FIRST_PIP_TO_SPLIT_EXTRAS:
-            raise LeftToPip("this pip may miss the hashes of a project that has extras")
+            raise FallbackToPip("this pip may miss the hashes of a project that has extras")
 
     def _request(
         self, requirements: Sequence[UserRequirement], sources: tuple[str, ...]
@@ -239,17 +239,17 @@ class _Job:
         if not direct:
             return []
         if options.get("require-hashes") or (options.get("no-deps") and not self._wanted.named):
-            raise LeftToPip("paths or URLs are to be installed with hashes, or alone")
+            raise FallbackToPip("paths or URLs are to be installed with hashes, or alone")
         # A build takes long, so this is checked beforehand as far as possible.
         known = {each.direct_url().rstrip("/") for each in self._installed.values()}
         for wanted, _ in direct:
             if _place(wanted) in known or wanted.requirement.name in self._installed:
-                raise LeftToPip("a project from a path or a URL is installed already")
+                raise FallbackToPip("a project from a path or a URL is installed already")
             if wanted.editable and not self._makes_editable_wheel(wanted.requirement.url):
-                raise LeftToPip("an editable project is a repository, or has no pyproject.toml")
+                raise FallbackToPip("an editable project is a repository, or has no pyproject.toml")
         built = self._builds.install([given for _, given in direct])
         if replaced := built.keys() & self._installed.keys():
-            raise LeftToPip(f"{min(replaced)} has to be replaced")
+            raise FallbackToPip(f"{min(replaced)} has to be replaced")
         self._built |= built
         by_place = {each.direct_url().rstrip("/"): name for name, each in built.items()}
         only = next(iter(built)) if len(built) == 1 else ""
@@ -257,7 +257,7 @@ class _Job:
         for wanted, _ in direct:
             name = only or wanted.requirement.name or by_place.get(_place(wanted), "")
             if name not in built:
-                raise LeftToPip("dpip cannot tell which package was built from which path")
+                raise FallbackToPip("dpip cannot tell which package was built from which path")
             named = Requirement(name, extras=wanted.requirement.extras)
             requirements.append(replace(wanted, requirement=named))
         return requirements
@@ -275,14 +275,14 @@ class _Job:
         releases = {file: release for file in files if (release := release_of(file.filename))}
         lacks_hash = options.get("require-hashes") and not all(file.sha256 for file in files)
         if len(releases) != len(files) or lacks_hash or any(map(options.get, FOR_TAGS)):
-            raise LeftToPip(f"dpip cannot have {files[0].filename} built")
+            raise FallbackToPip(f"dpip cannot have {files[0].filename} built")
         wanted = [archive_requirement(name, file) for file, (name, _) in releases.items()]
         build = self._builds.install if options.command == "install" else self._builds.describe
         self._built |= build(wanted)
         for file, (name, version) in releases.items():
             built = self._built.get(name)
             if not built or not admits(Requirement(name, f"=={version}"), built.record.version):
-                raise LeftToPip(f"{file.filename} has another name or version inside")
+                raise FallbackToPip(f"{file.filename} has another name or version inside")
         return {file: self._built[name].record for file, (name, _) in releases.items()}
 
     # Installing
@@ -296,7 +296,7 @@ class _Job:
         """Unpack and compile the new packages on all cores. Those without a wheel were built."""
         for name in wheels:
             if self._packages[name].has_headers and len(set(self._spellings[name])) > 1:
-                raise LeftToPip(
+                raise FallbackToPip(
                     f"the folder for the headers of {name} depends on the order of pip's work"
                 )
         environ, done = self._command.environ, list[str]()

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from dpip.base.http.urls import without_credentials
-from dpip.features.peers.news import records
-from dpip.features.peers.news.records import is_newer, news_of, private_news, removal_news
-from dpip.features.peers.news.rids import PrivateRelease, PypiProject
+from dpip.features.peers.events import records
+from dpip.features.peers.events.records import events_of, is_newer, private_events, removal_events
+from dpip.features.peers.events.rids import PrivateRelease, PypiProject
 from dpip.ipfs.unixfs import FileHasher
 from dpip.simple.codecs import decode_json_page
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, project_of, uploads_of
@@ -31,7 +31,7 @@ from dpip.store.catalog.senders import PEER_SENDER
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.features.peers.news.database import PeerDatabase
+    from dpip.features.peers.events.database import PeerDatabase
     from dpip.simple.codecs import RenderedPage
     from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
@@ -42,13 +42,13 @@ if TYPE_CHECKING:
 POLL_INTERVAL = 0.1
 """Seconds between checks for changes; a check is one indexed query."""
 IDLE_INTERVAL = 1.0
-"""The same while there is no peer to send news to: each wake-up costs processor time."""
+"""The same while there is no peer to send events to: each wake-up costs processor time."""
 BATCH = 200
 BACKLOG_BATCH = 10
 """Projects per batch of the backlog."""
 
 
-class NewsPublisher:
+class EventPublisher:
     """Publishes the changes of a catalog, except those of projects from other indexes.
 
     `is_secret` takes the URL of a file and the `origin` of its page, and withholds the project.
@@ -80,7 +80,7 @@ class NewsPublisher:
         """Publish changes until cancelled, starting when `should_publish` returns True.
 
         A node that has published before continues at once. `contacted` is set by the first request
-        of another node, which may ask for news right after joining.
+        of another node, which may ask for events right after joining.
         """
         epoch = self._catalog.epoch
         is_publishing = await asyncio.to_thread(self._database.cursor, epoch) > 0
@@ -124,14 +124,14 @@ class NewsPublisher:
         """Publish the changes after a number; return the numbers of the published ones."""
         changes = self._catalog.changed_since(since, limit)
         for _, name in changes:
-            self._processor.accept(self.news(name))
+            self._processor.accept(self.events(name))
         return [number for number, _ in changes]
 
-    def news(self, name: str) -> list[KnowledgeObject]:
-        """Return the news of a project from its current page."""
+    def events(self, name: str) -> list[KnowledgeObject]:
+        """Return the events about a project from its current page."""
         record = self._catalog.page_record(name)
         if record is not None and record.source == PRIVATE:
-            return self._upload_news(project_of(name))
+            return self._upload_events(project_of(name))
         if record is None or record.source != DEFAULT_SOURCE:
             return []
         if not record.confirmed_at:
@@ -141,13 +141,13 @@ class NewsPublisher:
         if page is None:
             known = records.file_rids(self._cache, name)
             was_published = any(map(self._cache.read, (PypiProject(name), *known)))
-            return removal_news(name, known) if was_published else []
+            return removal_events(name, known) if was_published else []
         if PEER_SENDER in record.sender or self._is_known(record, page):
             return []
         self._database.set_sender(name, "")
-        return self._page_news(record, page)
+        return self._page_events(record, page)
 
-    def _upload_news(self, name: str) -> list[KnowledgeObject]:
+    def _upload_events(self, name: str) -> list[KnowledgeObject]:
         # When a project is extended, its uploads move to another page. They are not new by that.
         page_name = name if self._is_private(name) else uploads_of(name)
         record = self._catalog.page_record(page_name)
@@ -155,17 +155,17 @@ class NewsPublisher:
             return []
         page = None if record.absent else self._catalog.project(page_name)
         known = records.file_rids(self._cache, name, PrivateRelease)
-        return private_news(name, page.files if page else (), known)
+        return private_events(name, page.files if page else (), known)
 
     def _is_known(self, record: PageRecord, page: RenderedPage) -> bool:
         """Return whether a peer has published the same page, or the network has a newer one."""
         if (newest := records.project(self._cache, record.name)) is None:
             return False
-        # The same news with a later time would undo a deletion that another node has seen.
+        # The same events with a later time would undo a deletion that another node has seen.
         is_repeated = self._database.sender(record.name) and newest[0].page == page_cid(page.json)
         return bool(is_repeated) or is_newer(*newest, record)
 
-    def _page_news(self, record: PageRecord, page: RenderedPage) -> list[KnowledgeObject]:
+    def _page_events(self, record: PageRecord, page: RenderedPage) -> list[KnowledgeObject]:
         project = with_origins(decode_json_page(page.json), self._catalog)
         if any(self._is_secret(file.url, record.origin) for file in project.files):
             # Peers download from these URLs and write them into lock files, so no others will do.
@@ -175,7 +175,7 @@ class NewsPublisher:
             archive = self._catalog.archive(file.sha256 or "")
             if archive is not None and archive.cid is not None:
                 cids[archive.sha256] = archive.cid
-        return news_of(
+        return events_of(
             project,
             page=page_cid(page.json),
             cids=cids,

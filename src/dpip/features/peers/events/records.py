@@ -1,4 +1,4 @@
-"""News records about projects and files, and their encoding as KOI-net bundles.
+"""Event records about projects and files, and their encoding as KOI-net bundles.
 
 The record of a project contains a digest over all its files. So a node that receives records in any
 order knows when the set is complete; a page is only made from a complete set.
@@ -13,7 +13,7 @@ import msgspec
 from packaging.utils import canonicalize_version
 
 from dpip.base.errors import DpipError
-from dpip.features.peers.news.rids import PrivateRelease, PypiFile, PypiProject
+from dpip.features.peers.events.rids import PrivateRelease, PypiFile, PypiProject
 from dpip.simple.codecs import decode_file, encode_file
 from dpip.simple.model import File, Namespace, Project, version_in
 from koinode import RID, Bundle, EventType, KnowledgeObject
@@ -95,7 +95,7 @@ def read_project(name: str, contents: Any) -> ProjectClaim:
     except msgspec.ValidationError as error:
         raise BadClaim(f"project {name}: {error}") from None
     if claim.name != name:
-        raise BadClaim(f"the news of {name!r} contains another name: {claim.name[:100]!r}")
+        raise BadClaim(f"the event about {name!r} contains another name: {claim.name[:100]!r}")
     return claim
 
 
@@ -112,11 +112,13 @@ def read_file(filename: str, contents: Any) -> File:
     except DpipError as error:
         raise BadClaim(f"file {filename}: {error.message}") from None
     if file.filename != filename:
-        raise BadClaim(f"the news of {filename!r} contains another name: {file.filename[:100]!r}")
+        raise BadClaim(
+            f"the event about {filename!r} contains another name: {file.filename[:100]!r}"
+        )
     if file.sha256 is None or len(file.sha256) != 64:
-        raise BadClaim(f"the news of {filename!r} has no SHA-256")
+        raise BadClaim(f"the event about {filename!r} has no SHA-256")
     if not file.url.startswith(("https://", "http://")):
-        raise BadClaim(f"the news of {filename!r} has no http(s) URL")
+        raise BadClaim(f"the event about {filename!r} has no http(s) URL")
     return file
 
 
@@ -159,7 +161,7 @@ def file_rids(cache: Cache, name: str, kind: RIDType = PypiFile) -> list[RID]:
 
 
 def files(cache: Cache, name: str) -> list[File]:
-    """Return a project's files from the stored news; invalid records are ignored."""
+    """Return a project's files from the stored events; invalid records are ignored."""
     files = []
     for rid, contents in cache.store.rows(_FILES.format("rid, contents"), _file_range(name)):
         try:
@@ -200,12 +202,12 @@ def _file_range(name: str, kind: RIDType = PypiFile) -> tuple[str, str, str]:
     return kind.text, f"{stem}/", f"{stem}0"
 
 
-# News is the difference between the published records of a project and its page in the catalog. So
-# it can be computed again after a crash, and publishing it twice is harmless. The project's own
-# record comes last: it commits the files before it.
+# Events are the difference between the published records of a project and its page in the catalog.
+# So they can be computed again after a crash, and publishing them twice is harmless. The project's
+# own record comes last: it commits the files before it.
 
 
-def news_of(
+def events_of(
     project: Project,
     *,
     page: str,
@@ -213,7 +215,7 @@ def news_of(
     known: Iterable[RID],
     at: datetime,
 ) -> list[KnowledgeObject]:
-    """Return the news of a page: changed files, deleted files, then the project.
+    """Return the events about a page: changed files, deleted files, then the project.
 
     File URLs must be absolute. `page` is the page's CID, `cids` maps the SHA-256 of stored files to
     their CID. `known` are the RIDs of the files published before. `at` is the time of the source's
@@ -234,8 +236,8 @@ def news_of(
     return [*objects, KnowledgeObject.from_bundle(bundle)]
 
 
-def private_news(name: str, files: Iterable[File], known: Iterable[RID]) -> list[KnowledgeObject]:
-    """Return the news of a project's uploads: one object for each release, then deleted ones.
+def private_events(name: str, files: Iterable[File], known: Iterable[RID]) -> list[KnowledgeObject]:
+    """Return the events about a project's uploads: one object for each release, then deleted ones.
 
     `known` are the RIDs of the releases published before.
     """
@@ -251,8 +253,8 @@ def private_news(name: str, files: Iterable[File], known: Iterable[RID]) -> list
     return objects + [_deletion(rid) for rid in known if rid not in releases]
 
 
-def removal_news(name: str, known: Iterable[RID]) -> list[KnowledgeObject]:
-    """Return the news that a project and all its files were deleted."""
+def removal_events(name: str, known: Iterable[RID]) -> list[KnowledgeObject]:
+    """Return the events which say that a project and all its files were deleted."""
     return [*(_deletion(rid) for rid in sorted(known)), _deletion(PypiProject(name))]
 
 

@@ -1,0 +1,1 @@
+"""Package events: published, received, checked and imported."""

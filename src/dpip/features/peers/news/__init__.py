@@ -1,1 +1,0 @@
-"""Package news: published, received, checked and imported."""
